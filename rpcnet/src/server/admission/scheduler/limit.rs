@@ -1,7 +1,8 @@
 //! The automatic limit of an overloaded method.
 //!
 //! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
-//! 2. At first, it keeps a *long line* of three quarters of the timeout: other methods on the pool would pass the calls in its queue.
+//! 2. At first, it keeps a *long line* of most of the timeout, because other methods on the pool pass the calls in its queue. That line
+//!    includes the calls of the methods that wait about as long.
 //! 3. Once a call is lost or would be, or calls wait for a second limit, as many calls run as return within a target time, but at least the
 //!    *floor*: about as many as the line has served at once. By Little's law, the limit thus rises while calls are faster than the target.
 //! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
@@ -14,14 +15,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::{
-    CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of, most_of,
-};
+use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
 
 #[derive(Debug)]
 pub(super) struct Limit {
     /// The end of the long line. Handlers that compute never get one, because it would block the runtime.
     pub(super) shortened_at: Option<Instant>,
+    /// The part of the long line that other methods leave unused, in calls. It is negative if they take more than their part.
+    pub(super) spare_calls: f64,
     timeout: Duration,
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
@@ -29,7 +30,7 @@ pub(super) struct Limit {
     /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
     is_crowded: bool,
     /// The moving average of the returned calls per second.
-    throughput: f64,
+    pub(super) throughput: f64,
     measured_at: Instant,
     /// By Little's law, the size of the pool. It stays the same if calls get slower, or if other workers displace them.
     floor: usize,
@@ -44,6 +45,9 @@ pub(super) struct Limit {
 
 /// With two calls, one can run while the other is on its way.
 const LIMIT_MIN: usize = 2;
+
+/// The share of the timeout in rule 2. With nine tenths, the calls of quiet callers time out in the line.
+const LONG_LINE_SHARE: f64 = 0.85;
 
 /// The share of the timeout in rule 4. The rest of the timeout is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
@@ -79,6 +83,7 @@ impl Limit {
 
         Self {
             shortened_at: computes.then_some(now),
+            spare_calls: 0.0,
             timeout,
             target: if computes { computing_target } else { need },
             computes,
@@ -96,14 +101,17 @@ impl Limit {
     /// Returns the number of calls that can run now.
     #[inline]
     pub(super) fn value(&self) -> usize {
-        let time = self.long_line().unwrap_or(self.target);
-        ((self.throughput * time.as_secs_f64()).ceil() as usize).max(self.floor)
+        let calls = match self.long_line() {
+            Some(time) => self.throughput * time.as_secs_f64() + self.spare_calls,
+            None => self.throughput * self.target.as_secs_f64(),
+        };
+        (calls.ceil() as usize).max(self.floor)
     }
 
     /// Returns the time that a call needs in the long line, if the limit still keeps one.
     #[inline]
     pub(super) fn long_line(&self) -> Option<Duration> {
-        self.shortened_at.is_none().then(|| most_of(self.timeout))
+        self.shortened_at.is_none().then(|| self.timeout.mul_f64(LONG_LINE_SHARE))
     }
 
     /// Returns the time until a call returns behind this number of others, if the limit still keeps its long line.

@@ -121,6 +121,20 @@ impl Method {
         would_time_out
     }
 
+    /// Returns the time that a call needs in the long line, if its limit keeps one.
+    pub(super) fn long_line(&self) -> Option<Duration> {
+        self.limit.as_ref()?.long_line()
+    }
+
+    /// Returns the part of the `long_line` of another method that this one leaves unused, if it is in a line of about that `duration`.
+    pub(super) fn spare_calls(&self, now: Instant, long_line: Duration, duration: Duration) -> Option<f64> {
+        let throughput = match self.limit_at(now) {
+            Some(limit) => limit.long_line().map(|_| limit.throughput),
+            None => self.line.throughput_at(now, duration),
+        };
+        Some(throughput? * long_line.as_secs_f64() - self.places as f64)
+    }
+
     /// Returns the limit, unless it has become unused since the last call.
     #[inline]
     pub(super) fn limit_at(&self, now: Instant) -> Option<&Limit> {

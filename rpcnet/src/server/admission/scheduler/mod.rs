@@ -193,7 +193,7 @@ impl Scheduler {
             method.measure(now, run, ending);
         }
         if method.limit.is_some() {
-            self.aim_limit(now, run.method);
+            self.aim_limit(now, run);
         }
         self.start_waiting(now);
     }
@@ -242,7 +242,7 @@ impl Scheduler {
     /// Returns the duration of a call that starts after a wait, including a long line.
     pub(super) fn run_time(&self, method: usize) -> Duration {
         let method = &self.methods[method];
-        method.limit.as_ref().and_then(Limit::long_line).unwrap_or_else(|| method.call_time())
+        method.long_line().unwrap_or_else(|| method.call_time())
     }
 
     /// Estimates how long a call waits behind this number of calls.
@@ -275,16 +275,23 @@ impl Scheduler {
         self.running >= self.ceilings.running_max
     }
 
-    /// Gives a limit the target of the others. On a shared pool, a method with a higher target or a long line would displace them.
-    fn aim_limit(&mut self, now: Instant, index: usize) {
+    /// Adjusts the limit of an ended call to the other methods. On a shared pool, one with a higher target or a long line would displace them.
+    fn aim_limit(&mut self, now: Instant, run: Run) {
         let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
         let highest_target = limits().map(|limit| limit.target).max().unwrap_or_default();
         let is_crowded = limits().any(Limit::keeps_throughput);
         let has_several =
             self.waiting.iter().filter(|index| self.methods[**index].limit.is_some()).count() > 1;
 
-        if let Some(limit) = &mut self.methods[index].limit {
+        let duration = now.saturating_duration_since(run.started_at);
+        let spare_calls = self.methods[run.method].long_line().map(|long_line| {
+            let others = self.methods.iter().enumerate().filter(|(index, _)| *index != run.method);
+            others.filter_map(|(_, other)| other.spare_calls(now, long_line, duration)).sum()
+        });
+
+        if let Some(limit) = &mut self.methods[run.method].limit {
             limit.aim(highest_target, is_crowded);
+            limit.spare_calls = spare_calls.unwrap_or_default();
             if has_several {
                 limit.shorten_line(now);
             }

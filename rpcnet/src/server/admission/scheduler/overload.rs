@@ -9,8 +9,11 @@
 //!
 //! A batch job replaces each rejected call at once, so early rejections would use up its input. They therefore end if they multiply
 //! the calls. Each such trial costs the job some calls, so the next one needs losses for up to twice as long. A job that is too small to
-//! multiply the calls shows in a pause: its queue does not grow. A job that paces its calls shows neither sign, so an overload also ends
-//! when the capacity has recovered.
+//! multiply the calls shows in a pause: its queue does not grow.
+//!
+//! A job that paces its calls shows neither sign, and its early rejections would keep the overload alive. An overload therefore also ends
+//! when the capacity has recovered, when one flow has taken over the part of the others, and after a fixed time. The next one again needs
+//! calls that have waited for as long as they could.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +35,15 @@ pub(super) struct Overload {
     phase: Phase,
 }
 
-/// Compares the frequency of an event with that in the first phase.
+/// The calls of a flow that have started since its first loss.
+#[derive(Debug)]
+pub(super) struct Starts {
+    since: Instant,
+    count: f64,
+    rate: Rate,
+}
+
+/// Compares the frequency of an event with its earlier one.
 #[derive(Debug)]
 struct Rate {
     /// The events per timeout. During the first phase, their sum.
@@ -61,7 +72,7 @@ enum Phase {
 }
 
 /// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, and events exceed their
-/// rate if they are this far ahead of it.
+/// rate if they are this far ahead of it. A postponed rejection leaves this much for another worker.
 pub(super) const PERIOD_SHARE: f64 = 0.1;
 
 /// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
@@ -75,6 +86,10 @@ const BACKOFF_MAX: u32 = 8;
 
 /// The rise of the started calls that ends an overload. A smaller one occurs when other workers or methods take less of a shared pool.
 const RECOVERY_RATIO: f64 = 1.5;
+
+/// The most timeouts with early rejections in a row. The next proof takes about seven at 120 % load. Its calls are slow, and some
+/// of them time out after their start.
+const SHEDDING_MAX: u32 = 32;
 
 impl Overload {
     pub(super) fn new(now: Instant, timeout: Duration, call_time: Duration, cause: Cause) -> Self {
@@ -125,21 +140,35 @@ impl Overload {
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        now > self.ends_at
+        let has_shed_long = self.is_lasting() && now > self.started_at + SHEDDING_MAX * self.timeout;
+        now > self.ends_at || has_shed_long
     }
 
-    /// Records a call that starts after a wait. Returns whether the capacity has clearly risen since the first phase.
-    pub(super) fn handle_started(&mut self, now: Instant, call_time: Duration) -> bool {
-        if self.is_lasting() {
-            // The calls of one call time can start together, as those of a batcher do.
-            let together = self.starts.expected * call_time.div_duration_f64(self.timeout);
-            return self.starts.add(now, self.timeout, RECOVERY_RATIO) > together;
+    /// Records a call that starts after a wait, and has these earlier ones in its `flow`. Returns whether the overload is over.
+    pub(super) fn handle_started(
+        &mut self,
+        now: Instant,
+        call_time: Duration,
+        mut flow: Option<&mut Starts>,
+    ) -> bool {
+        flow.iter_mut().for_each(|flow| flow.count += 1.0);
+
+        if !self.is_lasting() {
+            // A short wait loses about one of these calls per sample by chance.
+            self.rejections.expected += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
+            self.starts.expected += 1.0;
+            return false;
         }
 
-        // A short wait loses about one of these calls per sample by chance.
-        self.rejections.expected += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
-        self.starts.expected += 1.0;
-        false
+        // Flows with a small part of the starts vary too much, because their callers send more or fewer calls.
+        let expected_min = self.starts.expected / f64::from(TOLERANCE);
+        let flow_rate = flow.and_then(|flow| flow.rate(now, self.timeout, expected_min));
+
+        // The calls of one call time can start together, as those of a batcher do.
+        let together = self.starts.expected * call_time.div_duration_f64(self.timeout);
+        let has_risen = |rate: &mut Rate| rate.add(now, self.timeout, RECOVERY_RATIO) > together;
+
+        has_risen(&mut self.starts) || flow_rate.is_some_and(has_risen)
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
@@ -214,12 +243,29 @@ impl Overload {
     }
 }
 
+impl Starts {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { since: now, count: 0.0, rate: Rate::new(now) }
+    }
+
+    /// Returns the rate that expects their mean, but at least `expected_min`. That needs the starts of one timeout.
+    fn rate(&mut self, now: Instant, timeout: Duration, expected_min: f64) -> Option<&mut Rate> {
+        let timeouts = now.saturating_duration_since(self.since).div_duration_f64(timeout);
+        if timeouts < 1.0 {
+            return None;
+        }
+
+        self.rate.expected = (self.count / timeouts).max(expected_min);
+        Some(&mut self.rate)
+    }
+}
+
 impl Rate {
     fn new(now: Instant) -> Self {
         Self { expected: 1.0, excess: 0.0, last_at: now }
     }
 
-    /// Records an event after the first phase. Returns the number of events beyond this multiple of their rate and beyond chance.
+    /// Records an event. Returns the number of events beyond this multiple of their rate and beyond chance.
     fn add(&mut self, now: Instant, timeout: Duration, factor: f64) -> f64 {
         let timeouts = now.saturating_duration_since(self.last_at).div_duration_f64(timeout);
         self.excess = (self.excess - timeouts * factor * self.expected).max(0.0) + 1.0;

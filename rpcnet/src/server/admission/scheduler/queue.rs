@@ -20,7 +20,7 @@ use std::{
 
 use super::{
     Call, Gate, Refusal, TOLERANCE, Ticket, half_of, most_of,
-    overload::{Cause, Overload, PERIOD_SHARE},
+    overload::{Cause, Overload, PERIOD_SHARE, Starts},
 };
 use crate::base::Priority;
 
@@ -56,8 +56,8 @@ struct Flow {
     calls: BTreeSet<(Instant, Ticket)>,
     turn: u64,
     rank: Option<Rank>,
-    /// Whether it has lost a call in the current overload.
-    has_lost: bool,
+    /// `None` unless it has lost a call in the current overload.
+    since_loss: Option<Starts>,
 }
 
 #[derive(Debug)]
@@ -116,7 +116,7 @@ impl Queue {
         if flow.rank.is_none() {
             // It takes less than its share, unless a higher priority has had its turns. It can have lost a call before they showed that.
             if flow.turn + SAVED_TURNS_MAX < self.turn && !is_outranked {
-                flow.has_lost = false;
+                flow.since_loss = None;
             }
 
             flow.turn = flow.turn.max(self.turn.saturating_sub(SAVED_TURNS_MAX));
@@ -164,8 +164,7 @@ impl Queue {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
         }
 
-        self.take_turn(self.waiters[&ticket].call.flow());
-        self.end_overload_if(|overload| overload.handle_started(now, call_time));
+        self.take_turn(now, self.waiters[&ticket].call.flow(), call_time);
         Some((ticket, Ok(self.remove(ticket)?)))
     }
 
@@ -220,17 +219,17 @@ impl Queue {
     fn is_shed(&self, waiter: &Waiter) -> bool {
         let Some((overload, timeout)) = self.overload.as_ref().zip(waiter.timeout()) else { return false };
         overload.sheds(waiter.waits_since(), timeout)
-            && self.flows.get(&waiter.call.flow()).is_some_and(|flow| flow.has_lost)
+            && self.flows.get(&waiter.call.flow()).is_some_and(Flow::has_lost)
     }
 
     fn next_and_newest(&self, prefers_newest: bool) -> Option<(Ticket, Ticket)> {
-        let Flow { calls, has_lost, .. } = &self.flows[self.order.first_key_value()?.1];
-        let (_, oldest) = calls.first()?;
-        let (_, newest) = calls.last()?;
+        let flow = &self.flows[self.order.first_key_value()?.1];
+        let (_, oldest) = flow.calls.first()?;
+        let (_, newest) = flow.calls.last()?;
 
         let is_new_overload = self.overload.as_ref().is_some_and(|overload| !overload.is_lasting());
         let is_newest_first =
-            *has_lost && prefers_newest && is_new_overload || self.is_shed(&self.waiters[newest]);
+            flow.has_lost() && prefers_newest && is_new_overload || self.is_shed(&self.waiters[newest]);
         Some((if is_newest_first { *newest } else { *oldest }, *newest))
     }
 
@@ -238,7 +237,7 @@ impl Queue {
     ///
     /// The margin leaves most of the possible wait, unless the durations vary much. With a large one, a batch job keeps losing calls.
     fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration, deviation: Duration) -> bool {
-        let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost);
+        let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost());
         let wait_max = timeout.unwrap_or_default().saturating_sub(call_time);
         let margin_min = wait_max.saturating_sub(most_of(wait_max));
         let margin = (TOLERANCE * deviation).clamp(margin_min, half_of(wait_max)).min(call_time);
@@ -246,7 +245,7 @@ impl Queue {
         waiter.expires_at(call_time + margin).is_some_and(|at| at <= now)
     }
 
-    fn take_turn(&mut self, id: FlowId) {
+    fn take_turn(&mut self, now: Instant, id: FlowId, call_time: Duration) {
         let Some(flow) = self.flows.get_mut(&id) else { return };
         flow.turn += 1;
         self.turn = self.turn.max(flow.turn);
@@ -255,6 +254,11 @@ impl Queue {
             self.order.remove(rank);
             rank.1 = flow.turn;
             self.order.insert(*rank, id);
+        }
+
+        let starts = flow.since_loss.as_mut();
+        if self.overload.as_mut().is_some_and(|overload| overload.handle_started(now, call_time, starts)) {
+            self.end_overload();
         }
     }
 
@@ -305,18 +309,19 @@ impl Queue {
         overload.handle_lost(now, call_time);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
-            flow.has_lost = true;
+            flow.since_loss.get_or_insert_with(|| Starts::new(now));
         }
     }
 
-    fn end_overload_if(&mut self, is_over: impl FnOnce(&mut Overload) -> bool) {
-        if self.overload.take_if(is_over).is_some() {
-            self.flows.values_mut().for_each(|flow| flow.has_lost = false);
-        }
+    fn end_overload(&mut self) {
+        self.overload = None;
+        self.flows.values_mut().for_each(|flow| flow.since_loss = None);
     }
 
     fn review_overload(&mut self, now: Instant, call_time: Duration) {
-        self.end_overload_if(|overload| overload.is_over(now));
+        if self.overload.as_ref().is_some_and(|overload| overload.is_over(now)) {
+            self.end_overload();
+        }
 
         let Some(overload) = &mut self.overload else { return };
         overload.review(now, self.waiters.len(), call_time);
@@ -335,11 +340,17 @@ impl Queue {
 
         let (forgotten_turn, mut kept) = (self.turn.saturating_sub(SAVED_TURNS_MAX), 0);
         self.flows.retain(|_, flow| {
-            let is_remembered = flow.turn > forgotten_turn || flow.has_lost;
+            let is_remembered = flow.turn > forgotten_turn || flow.has_lost();
             kept += usize::from(flow.rank.is_none() && is_remembered);
             flow.rank.is_some() || is_remembered && kept <= IDLE_FLOWS_MAX
         });
         self.flows_max = 2 * self.flows.len();
+    }
+}
+
+impl Flow {
+    fn has_lost(&self) -> bool {
+        self.since_loss.is_some()
     }
 }
 

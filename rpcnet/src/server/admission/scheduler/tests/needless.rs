@@ -90,7 +90,7 @@ fn a_searching_call_and_a_drain_get_the_time_in_a_long_line() {
 
     let wait = scheduler.wait_in_line(now, 0, false).unwrap();
     assert!(wait.abs_diff(STEP * line.len() as u32) < 5 * STEP, "{wait:?} behind {} calls", line.len());
-    assert_eq!(scheduler.run_time(0), TIMEOUT * 3 / 4);
+    assert_eq!(scheduler.run_time(0), TIMEOUT.mul_f64(0.85));
 }
 
 #[test]
@@ -113,21 +113,33 @@ fn a_full_queue_shortens_a_long_line() {
     assert!(scheduler.method_load(now, 0).2.unwrap() < 10);
 }
 
+/// Runs a surge of method 0 with this rate and length, beside a steady method 1 on the same pool. That serves 100 calls per second.
+fn surge_beside(seed: u64, surge: (f64, f64), other_rate: f64) -> Vec<Job> {
+    let rng = &mut Rng::with_seed(seed);
+    let surge = arrivals(rng, &[(10.0, 5.0), surge]);
+    let other = arrivals(rng, &[(other_rate, 30.0)]);
+
+    let call = |method| move |at| Job { method, ..Job::new(at, 0.01, 10.0) };
+    simulate(&[1], surge.into_iter().map(call(0)).chain(other.into_iter().map(call(1))).collect())
+}
+
 #[test]
 fn a_surge_that_needs_most_of_its_timeout_loses_no_call_to_another_method() {
-    // In the order of arrival, the last call of the surge takes about 8.7 s.
-    let losses = [0, 1, 2, 3].map(|seed| {
-        let rng = &mut Rng::with_seed(seed);
-        let surge = arrivals(rng, &[(10.0, 5.0), (300.0, 3.85)]);
-        let other = arrivals(rng, &[(25.0, 30.0)]);
+    // In the order of arrival, the last call of the surge takes about 9 s.
+    let jobs = [0, 1, 2, 3].map(|seed| surge_beside(seed, (300.0, 4.0), 25.0)).concat();
 
-        let call = |method| move |at| Job { method, ..Job::new(at, 0.01, 10.0) };
-        let jobs =
-            simulate(&[1], surge.into_iter().map(call(0)).chain(other.into_iter().map(call(1))).collect());
-        assert!(jobs.iter().any(|job| job.waited > 0.0), "the surge gets a limit");
-        jobs.iter().filter(|job| job.latency.is_none()).count()
+    assert!(jobs.iter().any(|job| job.waited > 0.0), "the surge gets a limit");
+    assert_eq!(jobs.iter().filter(|job| job.latency.is_none()).count(), 0);
+}
+
+#[test]
+fn a_busy_method_gets_the_part_of_a_long_line_that_a_surge_has_left() {
+    // The line peaks at about 7.5 s. The steady method then gets most of its calls.
+    let waits = [0, 1, 2, 3].map(|seed| {
+        let jobs = surge_beside(seed, (130.0, 9.4), 50.0);
+        jobs.iter().filter(|job| job.waited > 0.0).count()
     });
-    assert_eq!(losses, [0; 4]);
+    assert_eq!(waits, [0; 4]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 use super::{
     super::{
         Call, Ending, Gate, Refusal, Run, Scheduler, Ticket,
-        overload::{Cause, Overload},
+        overload::{Cause, Overload, Starts},
     },
     model::DEFAULTS,
 };
@@ -204,15 +204,82 @@ fn a_paced_batch_job_stops_losing_calls_when_the_capacity_has_recovered() {
     assert_eq!(run_job(1, 2_000).0, 0);
 }
 
+/// Runs a paced job of caller 0 that fits its timeout alone, at first beside an overload of `other`. Returns its losses per timeout after that.
+fn losses_of_paced_job_after_overload_of(other: u64) -> Vec<usize> {
+    let (mut server, mut job) = (Server::new(), Vec::new());
+
+    let mut run_timeout = |other_calls| {
+        let before = server.refusals.len();
+        for step in 0..200 {
+            job.retain(|ticket| server.callers.contains_key(ticket));
+            for _ in (job.len()..150).take(1 + usize::from(step % 4 == 0)) {
+                job.push(server.call_with(0, Priority::Normal, None));
+            }
+
+            (0..other_calls).for_each(|_| server.call(other));
+            server.step();
+        }
+        server.refusals.len() - before
+    };
+
+    assert!((0..8).map(|_| run_timeout(2)).last() > Some(0));
+    (0..40).map(|_| run_timeout(0)).collect()
+}
+
+#[test]
+fn a_paced_batch_job_stops_losing_calls_when_the_overload_of_another_caller_has_ended() {
+    let losses = losses_of_paced_job_after_overload_of(1);
+    assert_eq!(losses[1..].iter().sum::<usize>(), 0, "{losses:?}");
+}
+
+#[test]
+fn the_early_rejections_of_a_paced_batch_job_end_even_without_a_sign_of_it() {
+    let losses = losses_of_paced_job_after_overload_of(0);
+    assert!(losses[2] > 0 && losses[32..].iter().sum::<usize>() == 0, "{losses:?}");
+}
+
+#[test]
+fn a_lasting_overload_is_rejected_early_for_most_of_the_time() {
+    let mut server = Server::shedding();
+    server.refusals.clear();
+
+    for _ in 0..20_000 {
+        (0..2).for_each(|_| server.call(0));
+        server.step();
+    }
+
+    let early = server.refusals.values().filter(|refusal| **refusal == Refusal::Shed).count();
+    assert!(early > 15_000 && early < server.refusals.len(), "{early} of {}", server.refusals.len());
+}
+
+#[test]
+fn a_flow_ends_an_overload_only_if_it_gets_most_of_the_starts() {
+    let ends_with = |tenths| {
+        let mut now = Instant::now();
+        let mut overload = Overload::new(now, 200 * Server::STEP, Server::STEP, Cause::Slots);
+        let mut flow = Starts::new(now);
+
+        (0..3_000).any(|step| {
+            now += Server::STEP;
+            overload.handle_lost(now, Server::STEP);
+
+            let is_own = step % 10 < if step < 1_000 { 1 } else { tenths };
+            overload.handle_started(now, Server::STEP, is_own.then_some(&mut flow))
+        })
+    };
+    assert_eq!([1, 5, 10].map(ends_with), [false, false, true]);
+}
+
 #[test]
 fn calls_that_start_together_are_no_recovery() {
     let (timeout, call_time) = (Duration::from_secs(10), Duration::from_secs(2));
     let mut now = Instant::now();
     let mut overload = Overload::new(now, timeout, call_time, Cause::Slots);
+    let mut flow = Starts::new(now);
 
     for _ in 0..100 {
         now += call_time;
-        assert!((0..64).all(|_| !overload.handle_started(now, call_time)));
+        assert!((0..64).all(|_| !overload.handle_started(now, call_time, Some(&mut flow))));
         overload.handle_lost(now, call_time);
     }
     assert!(overload.is_shedding());
