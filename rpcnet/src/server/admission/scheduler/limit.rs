@@ -21,8 +21,8 @@ use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN
 pub(super) struct Limit {
     /// The end of the long line. Handlers that compute never get one, because it would block the runtime.
     pub(super) shortened_at: Option<Instant>,
-    /// The part of the long line that other methods leave unused, in calls. It is negative if they take more than their part.
-    pub(super) spare_calls: f64,
+    /// The calls of other methods in the long line.
+    pub(super) others: Traffic,
     timeout: Duration,
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
@@ -30,7 +30,7 @@ pub(super) struct Limit {
     /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
     is_crowded: bool,
     /// The moving average of the returned calls per second.
-    pub(super) throughput: f64,
+    throughput: f64,
     measured_at: Instant,
     /// By Little's law, the size of the pool. It stays the same if calls get slower, or if other workers displace them.
     floor: usize,
@@ -41,6 +41,13 @@ pub(super) struct Limit {
     /// When the limit ends, unless a call returns before.
     pub(super) stalls_at: Instant,
     reached_at: Instant,
+}
+
+/// The calls in a line, and the number of them that return per second.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) calls: usize,
+    pub(super) throughput: f64,
 }
 
 /// With two calls, one can run while the other is on its way.
@@ -83,7 +90,7 @@ impl Limit {
 
         Self {
             shortened_at: computes.then_some(now),
-            spare_calls: 0.0,
+            others: Traffic::default(),
             timeout,
             target: if computes { computing_target } else { need },
             computes,
@@ -102,10 +109,16 @@ impl Limit {
     #[inline]
     pub(super) fn value(&self) -> usize {
         let calls = match self.long_line() {
-            Some(time) => self.throughput * time.as_secs_f64() + self.spare_calls,
-            None => self.throughput * self.target.as_secs_f64(),
+            Some(time) => self.calls_within(time, self.others.throughput).saturating_sub(self.others.calls),
+            None => self.calls_within(self.target, 0.0),
         };
-        (calls.ceil() as usize).max(self.floor)
+        calls.max(self.floor)
+    }
+
+    /// Returns the number of calls that return within this time, including those of other methods with this throughput.
+    #[inline]
+    fn calls_within(&self, time: Duration, other_throughput: f64) -> usize {
+        ((self.throughput + other_throughput) * time.as_secs_f64()).ceil() as usize
     }
 
     /// Returns the time that a call needs in the long line, if the limit still keeps one.
@@ -114,9 +127,11 @@ impl Limit {
         self.shortened_at.is_none().then(|| self.timeout.mul_f64(LONG_LINE_SHARE))
     }
 
-    /// Returns the time until a call returns behind this number of others, if the limit still keeps its long line.
+    /// Returns the time until a call returns behind this number of its method, if the limit still keeps its long line.
     pub(super) fn time_in_long_line(&self, calls: usize) -> Option<Duration> {
-        Some(self.long_line()?.mul_f64((calls + 1) as f64 / self.value() as f64))
+        let time = self.long_line()?;
+        let full_line = self.calls_within(time, self.others.throughput).max(self.floor);
+        Some(time.mul_f64((self.others.calls + calls + 1) as f64 / full_line as f64))
     }
 
     pub(super) fn shorten_line(&mut self, now: Instant) {

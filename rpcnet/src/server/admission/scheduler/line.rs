@@ -50,7 +50,6 @@ struct Usual {
 #[derive(Debug, Clone, Copy)]
 struct Delay {
     ends_at: Instant,
-    seconds: f64,
     seconds_per_call: f64,
 }
 
@@ -105,13 +104,6 @@ impl Line {
     pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
         let delay = self.delay.filter(|_| self.is_proven(now))?;
         self.lateness(running, delay.seconds_per_call)
-    }
-
-    /// Returns the calls per second that leave a proven line, if they need about this time.
-    pub(super) fn throughput_at(&self, now: Instant, duration: Duration) -> Option<f64> {
-        let delay = self.delay.filter(|_| self.is_proven(now))?;
-        let similar = (duration / TOLERANCE).as_secs_f64()..(duration * TOLERANCE).as_secs_f64();
-        similar.contains(&delay.seconds).then(|| delay.seconds_per_call.recip())
     }
 
     /// Returns by how much a call would be late behind `running` others, if the throughput of the last sample is the capacity.
@@ -225,7 +217,7 @@ impl Line {
             self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
 
             if is_line && seconds > target.as_secs_f64() {
-                self.delay = Some(Delay { ends_at: now + call.timeout, seconds, seconds_per_call });
+                self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
             }
         }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    Ending, Gate, RECENT_CALLS, Refusal, Run, SAMPLE_CALLS, TOLERANCE,
+    CLEAR_RATIO, Ending, Gate, RECENT_CALLS, Refusal, Run, SAMPLE_CALLS, TOLERANCE,
     call::{EndedCall, most_of},
     limit::Limit,
     line::Line,
@@ -28,6 +28,8 @@ pub(super) struct Method {
     mean_seconds: f64,
     deviation_seconds: f64,
     pub(super) measured_calls: u32,
+    /// The last returned call that has waited for at least half of the calls before it.
+    last_in_order: Option<EndedCall>,
     /// When a waiting call last started.
     pub(super) served_at: Option<Instant>,
 }
@@ -56,6 +58,7 @@ impl Method {
             mean_seconds: 0.0,
             deviation_seconds: 0.0,
             measured_calls: 0,
+            last_in_order: None,
             served_at: None,
         }
     }
@@ -126,13 +129,15 @@ impl Method {
         self.limit.as_ref()?.long_line()
     }
 
-    /// Returns the part of the `long_line` of another method that this one leaves unused, if it is in a line of about that `duration`.
-    pub(super) fn spare_calls(&self, now: Instant, long_line: Duration, duration: Duration) -> Option<f64> {
-        let throughput = match self.limit_at(now) {
-            Some(limit) => limit.long_line().map(|_| limit.throughput),
-            None => self.line.throughput_at(now, duration),
-        };
-        Some(throughput? * long_line.as_secs_f64() - self.places as f64)
+    /// Returns the calls per second that return from its line, if that takes about as long as the line of `other`.
+    pub(super) fn throughput_beside(&self, now: Instant, other: &Self) -> Option<f64> {
+        let has_line = self.long_line().is_some() || self.line.is_proven(now);
+        let last = self.last_in_order.filter(|_| has_line && self.places > 0)?;
+
+        let ratio = last.seconds() / other.last_in_order?.seconds();
+        let returned = self.returned.wrapping_sub(last.run.returned_before);
+        let elapsed = now.saturating_duration_since(last.run.started_at).as_secs_f64().max(last.seconds());
+        (ratio.max(ratio.recip()) < CLEAR_RATIO).then(|| f64::from(returned) / elapsed)
     }
 
     /// Returns the limit, unless it has become unused since the last call.
@@ -175,6 +180,12 @@ impl Method {
 
     #[inline]
     fn adjust_limit(&mut self, now: Instant, call: EndedCall) {
+        if !call.has_timed_out()
+            && TOLERANCE as usize * call.returned_meanwhile > call.run.concurrency as usize
+        {
+            self.last_in_order = Some(call);
+        }
+
         let mean = self.has_call_time().then_some(self.mean_seconds);
         if let Some(mean) = mean {
             self.line.handle_mean(mean);

@@ -21,7 +21,7 @@ use std::{
 pub(super) use self::call::{Call, Ending, Refusal, Run, Ticket, half_of};
 use self::{
     call::{EndedCall, most_of},
-    limit::Limit,
+    limit::{Limit, Traffic},
     method::{Counts, Method},
 };
 
@@ -193,7 +193,7 @@ impl Scheduler {
             method.measure(now, run, ending);
         }
         if method.limit.is_some() {
-            self.aim_limit(now, run);
+            self.aim_limit(now, run.method);
         }
         self.start_waiting(now);
     }
@@ -275,27 +275,35 @@ impl Scheduler {
         self.running >= self.ceilings.running_max
     }
 
-    /// Adjusts the limit of an ended call to the other methods. On a shared pool, one with a higher target or a long line would displace them.
-    fn aim_limit(&mut self, now: Instant, run: Run) {
+    /// Adjusts a limit to the other methods. On a shared pool, a method with a higher target or a long line would displace them.
+    fn aim_limit(&mut self, now: Instant, index: usize) {
         let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
         let highest_target = limits().map(|limit| limit.target).max().unwrap_or_default();
         let is_crowded = limits().any(Limit::keeps_throughput);
         let has_several =
             self.waiting.iter().filter(|index| self.methods[**index].limit.is_some()).count() > 1;
+        let others = self.methods[index].long_line().map(|_| self.others_in_line(now, index));
 
-        let duration = now.saturating_duration_since(run.started_at);
-        let spare_calls = self.methods[run.method].long_line().map(|long_line| {
-            let others = self.methods.iter().enumerate().filter(|(index, _)| *index != run.method);
-            others.filter_map(|(_, other)| other.spare_calls(now, long_line, duration)).sum()
-        });
-
-        if let Some(limit) = &mut self.methods[run.method].limit {
+        if let Some(limit) = &mut self.methods[index].limit {
             limit.aim(highest_target, is_crowded);
-            limit.spare_calls = spare_calls.unwrap_or_default();
+            limit.others = others.unwrap_or_default();
             if has_several {
                 limit.shorten_line(now);
             }
         }
+    }
+
+    /// Returns the calls of the other methods that probably wait in the line of this one.
+    fn others_in_line(&self, now: Instant, index: usize) -> Traffic {
+        let mut others = Traffic::default();
+
+        for (_, method) in self.methods.iter().enumerate().filter(|(other, _)| *other != index) {
+            if let Some(throughput) = method.throughput_beside(now, &self.methods[index]) {
+                others.calls += method.places;
+                others.throughput += throughput;
+            }
+        }
+        others
     }
 
     /// Returns whether the limits of the whole server permit a further call of a method.

@@ -134,12 +134,33 @@ fn a_surge_that_needs_most_of_its_timeout_loses_no_call_to_another_method() {
 
 #[test]
 fn a_busy_method_gets_the_part_of_a_long_line_that_a_surge_has_left() {
-    // The line peaks at about 7.5 s. The steady method then gets most of its calls.
-    let waits = [0, 1, 2, 3].map(|seed| {
-        let jobs = surge_beside(seed, (130.0, 9.4), 50.0);
-        jobs.iter().filter(|job| job.waited > 0.0).count()
-    });
-    assert_eq!(waits, [0; 4]);
+    // The line peaks at about 7.5 s. The steady method then gets most of its calls. With its own part alone, 2500 calls would wait.
+    let jobs = [0, 1, 2, 3].map(|seed| surge_beside(seed, (130.0, 9.4), 50.0)).concat();
+
+    let waits = jobs.iter().filter(|job| job.waited > 0.0).count();
+    assert!(waits < 250 && jobs.iter().all(|job| job.latency.is_some()), "{waits} calls wait");
+}
+
+/// Returns the calls that time out after their start in an overload of method 0. The `other` calls are of method 1.
+fn timeouts_of_overload_beside(other: Vec<Job>, from: f64) -> usize {
+    let overload = arrivals(&mut Rng::with_seed(0), &[(10.0, from), (200.0, 30.0)]);
+    let overload = overload.into_iter().map(|at| Job::new(at, 0.01, 10.0));
+
+    let jobs =
+        simulate(&[1, 1], overload.chain(other.into_iter().map(|job| Job { method: 1, ..job })).collect());
+    jobs.iter().filter(|job| job.method == 0 && job.has_started && job.latency.is_none()).count()
+}
+
+#[test]
+fn a_long_line_counts_neither_a_surge_that_has_drained_nor_a_shorter_line_at_another_pool() {
+    let rng = &mut Rng::with_seed(1);
+    let drained = arrivals(rng, &[(10.0, 5.0), (200.0, 7.0)]).into_iter().map(|at| Job::new(at, 0.01, 10.0));
+    let elsewhere = arrivals(rng, &[(100.0, 20.0), (1_500.0, 6.0), (1_000.0, 30.0)]).into_iter();
+    let elsewhere = elsewhere.map(|at| Job { pool: 1, ..Job::new(at, 0.001, 10.0) });
+
+    let timeouts =
+        [drained.collect(), elsewhere.collect()].map(|other| timeouts_of_overload_beside(other, 20.0));
+    assert!(timeouts.iter().all(|count| *count < 10), "{timeouts:?}");
 }
 
 #[test]
