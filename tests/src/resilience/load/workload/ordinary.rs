@@ -25,6 +25,8 @@ pub(in super::super) enum Ordinary {
     JobInStall,
     /// The same job at slots, while 400 of its calls take ten times as long.
     SlowJobAtSlots,
+    /// A job of 240 calls at a time starts at most 48 per second. Another caller overloads the worker for 70 s; the calls after that count.
+    PacedJobAfterOverload,
     /// 3000 calls of 50 ms arrive at once at slots, with a timeout of 2 min.
     BurstAtSlots,
     /// Of 100 calls of 50 ms per second, 22 % need one lock, and the others nothing.
@@ -44,12 +46,13 @@ pub(in super::super) enum Ordinary {
 }
 
 impl Ordinary {
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::JobBesideLoad,
         Self::WideJob,
         Self::TwoJobs,
         Self::JobInStall,
         Self::SlowJobAtSlots,
+        Self::PacedJobAfterOverload,
         Self::BurstAtSlots,
         Self::HotLock,
         Self::ColdCache,
@@ -74,6 +77,12 @@ impl Ordinary {
             return vec![(Goal::Succeeded, 100.0 - 100.0 * losses(&results) / results.len() as f64)];
         }
 
+        // Without a limit, the work of the overload would block the pool for minutes.
+        if self == Self::PacedJobAfterOverload {
+            let later_calls = Vec::from_iter(results.into_iter().filter(|call| call.at > 120.0));
+            return vec![(Goal::Failures, losses(&later_calls))];
+        }
+
         let off = run(System { limit: Limit::Off, ..self.system() });
         let further_losses = (Goal::FurtherLosses, (losses(&results) - losses(&off)).max(0.0));
         match self {
@@ -95,6 +104,7 @@ impl Ordinary {
             Self::TwoJobs => System { widths: [Some(260), Some(20)], ..ONE_POOL },
             Self::JobInStall => System { stall: (40.0, 75.0), ..with_job },
             Self::SlowJobAtSlots => System { limit: Limit::Slots(4), ..with_job },
+            Self::PacedJobAfterOverload => System { widths: [None, Some(240)], ..ONE_POOL },
             Self::BurstAtSlots => System { limit: Limit::Slots(4), timeout: 120.0, ..ONE_POOL },
             Self::HotLock => System { bottleneck: Bottleneck::Pool(1), ..ONE_POOL },
             Self::Surge => System { timeout: 60.0, ..ONE_POOL },
@@ -116,6 +126,11 @@ impl Ordinary {
                 at_once(rng, 1_000, 0.1),
             ]
             .concat(),
+            Self::PacedJobAfterOverload => {
+                let job =
+                    steady(rng, 0.0..200.0, 48.0, 0.1).into_iter().map(|call| Call { caller: 1, ..call });
+                job.chain(steady(rng, CHANGE_AT..100.0, 80.0, 0.1)).collect()
+            }
             Self::BurstAtSlots => at_once(rng, 3_000, 0.05),
             Self::HotLock => steady(rng, 0.0..150.0, 100.0, 0.05),
             Self::ColdCache | Self::VerySlowProvider => steady(rng, 0.0..120.0, 100.0, 0.1),
