@@ -1,8 +1,7 @@
 //! The automatic limit of an overloaded method.
 //!
 //! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
-//! 2. At first, it keeps a *long line* of most of the timeout, because other methods on the pool pass the calls in its queue. That line
-//!    includes the calls of the methods that wait about as long.
+//! 2. At first, it keeps a *long line* of three quarters of the timeout: other methods on the pool would pass the calls in its queue.
 //! 3. Once a call is lost or would be, or calls wait for a second limit, as many calls run as return within a target time, but at least the
 //!    *floor*: about as many as the line has served at once. By Little's law, the limit thus rises while calls are faster than the target.
 //! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
@@ -15,14 +14,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
+use super::{
+    CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of, most_of,
+};
 
 #[derive(Debug)]
 pub(super) struct Limit {
     /// The end of the long line. Handlers that compute never get one, because it would block the runtime.
     pub(super) shortened_at: Option<Instant>,
-    /// The calls of other methods in the long line.
-    pub(super) others: Traffic,
     timeout: Duration,
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
@@ -43,18 +42,8 @@ pub(super) struct Limit {
     reached_at: Instant,
 }
 
-/// The calls in a line, and the number of them that return per second.
-#[derive(Debug, Default)]
-pub(super) struct Traffic {
-    pub(super) calls: usize,
-    pub(super) throughput: f64,
-}
-
 /// With two calls, one can run while the other is on its way.
 const LIMIT_MIN: usize = 2;
-
-/// The share of the timeout in rule 2. With nine tenths, the calls of quiet callers time out in the line.
-const LONG_LINE_SHARE: f64 = 0.85;
 
 /// The share of the timeout in rule 4. The rest of the timeout is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
@@ -90,7 +79,6 @@ impl Limit {
 
         Self {
             shortened_at: computes.then_some(now),
-            others: Traffic::default(),
             timeout,
             target: if computes { computing_target } else { need },
             computes,
@@ -108,30 +96,19 @@ impl Limit {
     /// Returns the number of calls that can run now.
     #[inline]
     pub(super) fn value(&self) -> usize {
-        let calls = match self.long_line() {
-            Some(time) => self.calls_within(time, self.others.throughput).saturating_sub(self.others.calls),
-            None => self.calls_within(self.target, 0.0),
-        };
-        calls.max(self.floor)
-    }
-
-    /// Returns the number of calls that return within this time, including those of other methods with this throughput.
-    #[inline]
-    fn calls_within(&self, time: Duration, other_throughput: f64) -> usize {
-        ((self.throughput + other_throughput) * time.as_secs_f64()).ceil() as usize
+        let time = self.long_line().unwrap_or(self.target);
+        ((self.throughput * time.as_secs_f64()).ceil() as usize).max(self.floor)
     }
 
     /// Returns the time that a call needs in the long line, if the limit still keeps one.
     #[inline]
     pub(super) fn long_line(&self) -> Option<Duration> {
-        self.shortened_at.is_none().then(|| self.timeout.mul_f64(LONG_LINE_SHARE))
+        self.shortened_at.is_none().then(|| most_of(self.timeout))
     }
 
-    /// Returns the time until a call returns behind this number of its method, if the limit still keeps its long line.
+    /// Returns the time until a call returns behind this number of others, if the limit still keeps its long line.
     pub(super) fn time_in_long_line(&self, calls: usize) -> Option<Duration> {
-        let time = self.long_line()?;
-        let full_line = self.calls_within(time, self.others.throughput).max(self.floor);
-        Some(time.mul_f64((self.others.calls + calls + 1) as f64 / full_line as f64))
+        Some(self.long_line()?.mul_f64((calls + 1) as f64 / self.value() as f64))
     }
 
     pub(super) fn shorten_line(&mut self, now: Instant) {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    CLEAR_RATIO, Ending, Gate, RECENT_CALLS, Refusal, Run, SAMPLE_CALLS, TOLERANCE,
+    Ending, Gate, RECENT_CALLS, Refusal, Run, SAMPLE_CALLS, TOLERANCE,
     call::{EndedCall, most_of},
     limit::Limit,
     line::Line,
@@ -28,8 +28,6 @@ pub(super) struct Method {
     mean_seconds: f64,
     deviation_seconds: f64,
     pub(super) measured_calls: u32,
-    /// The last returned call that has waited for at least half of the calls before it.
-    last_in_order: Option<EndedCall>,
     /// When a waiting call last started.
     pub(super) served_at: Option<Instant>,
 }
@@ -58,7 +56,6 @@ impl Method {
             mean_seconds: 0.0,
             deviation_seconds: 0.0,
             measured_calls: 0,
-            last_in_order: None,
             served_at: None,
         }
     }
@@ -124,22 +121,6 @@ impl Method {
         would_time_out
     }
 
-    /// Returns the time that a call needs in the long line, if its limit keeps one.
-    pub(super) fn long_line(&self) -> Option<Duration> {
-        self.limit.as_ref()?.long_line()
-    }
-
-    /// Returns the calls per second that return from its line, if that takes about as long as the line of `other`.
-    pub(super) fn throughput_beside(&self, now: Instant, other: &Self) -> Option<f64> {
-        let has_line = self.long_line().is_some() || self.line.is_proven(now);
-        let last = self.last_in_order.filter(|_| has_line && self.places > 0)?;
-
-        let ratio = last.seconds() / other.last_in_order?.seconds();
-        let returned = self.returned.wrapping_sub(last.run.returned_before);
-        let elapsed = now.saturating_duration_since(last.run.started_at).as_secs_f64().max(last.seconds());
-        (ratio.max(ratio.recip()) < CLEAR_RATIO).then(|| f64::from(returned) / elapsed)
-    }
-
     /// Returns the limit, unless it has become unused since the last call.
     #[inline]
     pub(super) fn limit_at(&self, now: Instant) -> Option<&Limit> {
@@ -180,12 +161,6 @@ impl Method {
 
     #[inline]
     fn adjust_limit(&mut self, now: Instant, call: EndedCall) {
-        if !call.has_timed_out()
-            && TOLERANCE as usize * call.returned_meanwhile > call.run.concurrency as usize
-        {
-            self.last_in_order = Some(call);
-        }
-
         let mean = self.has_call_time().then_some(self.mean_seconds);
         if let Some(mean) = mean {
             self.line.handle_mean(mean);

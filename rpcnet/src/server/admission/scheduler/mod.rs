@@ -21,7 +21,7 @@ use std::{
 pub(super) use self::call::{Call, Ending, Refusal, Run, Ticket, half_of};
 use self::{
     call::{EndedCall, most_of},
-    limit::{Limit, Traffic},
+    limit::Limit,
     method::{Counts, Method},
 };
 
@@ -242,7 +242,7 @@ impl Scheduler {
     /// Returns the duration of a call that starts after a wait, including a long line.
     pub(super) fn run_time(&self, method: usize) -> Duration {
         let method = &self.methods[method];
-        method.long_line().unwrap_or_else(|| method.call_time())
+        method.limit.as_ref().and_then(Limit::long_line).unwrap_or_else(|| method.call_time())
     }
 
     /// Estimates how long a call waits behind this number of calls.
@@ -275,35 +275,20 @@ impl Scheduler {
         self.running >= self.ceilings.running_max
     }
 
-    /// Adjusts a limit to the other methods. On a shared pool, a method with a higher target or a long line would displace them.
+    /// Gives a limit the target of the others. On a shared pool, a method with a higher target or a long line would displace them.
     fn aim_limit(&mut self, now: Instant, index: usize) {
         let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
         let highest_target = limits().map(|limit| limit.target).max().unwrap_or_default();
         let is_crowded = limits().any(Limit::keeps_throughput);
         let has_several =
             self.waiting.iter().filter(|index| self.methods[**index].limit.is_some()).count() > 1;
-        let others = self.methods[index].long_line().map(|_| self.others_in_line(now, index));
 
         if let Some(limit) = &mut self.methods[index].limit {
             limit.aim(highest_target, is_crowded);
-            limit.others = others.unwrap_or_default();
             if has_several {
                 limit.shorten_line(now);
             }
         }
-    }
-
-    /// Returns the calls of the other methods that probably wait in the line of this one.
-    fn others_in_line(&self, now: Instant, index: usize) -> Traffic {
-        let mut others = Traffic::default();
-
-        for (_, method) in self.methods.iter().enumerate().filter(|(other, _)| *other != index) {
-            if let Some(throughput) = method.throughput_beside(now, &self.methods[index]) {
-                others.calls += method.places;
-                others.throughput += throughput;
-            }
-        }
-        others
     }
 
     /// Returns whether the limits of the whole server permit a further call of a method.

@@ -12,8 +12,8 @@
 //! multiply the calls shows in a pause: its queue does not grow.
 //!
 //! A job that paces its calls shows neither sign, and its early rejections would keep the overload alive. An overload therefore also ends
-//! when the capacity has recovered, when one flow has taken over the starts of the other flows, and after a fixed time. A further overload
-//! begins only when a call has waited for as long as it could.
+//! when the capacity has recovered, when one flow has taken over the starts of the other flows, and after a fixed time. Early rejections
+//! start no further overload.
 
 use std::time::{Duration, Instant};
 
@@ -87,7 +87,7 @@ const BACKOFF_MAX: u32 = 8;
 /// The rise of the started calls that ends an overload. A smaller one occurs when other workers or methods take less of a shared pool.
 const RECOVERY_RATIO: f64 = 1.5;
 
-/// The most timeouts with early rejections in a row. At 120 % load, about seven pass until they start again. Calls are slow in that
+/// The most timeouts with early rejections in a row. At 120 % load, 7 to 14 pass until they start again. Calls are slow in that
 /// time, and some time out after their start.
 const SHEDDING_MAX: u32 = 32;
 
@@ -248,7 +248,7 @@ impl Starts {
         Self { since: now, count: 0.0, rate: Rate::new(now) }
     }
 
-    /// Returns their rate, with the mean so far or `expected_min` as its expected value. Returns `None` in the first timeout.
+    /// Returns the rate of the starts, with the mean so far or `expected_min` as its expected value. Returns `None` in the first timeout.
     fn rate(&mut self, now: Instant, timeout: Duration, expected_min: f64) -> Option<&mut Rate> {
         let timeouts = now.saturating_duration_since(self.since).div_duration_f64(timeout);
         if timeouts < 1.0 {

@@ -90,7 +90,7 @@ fn a_searching_call_and_a_drain_get_the_time_in_a_long_line() {
 
     let wait = scheduler.wait_in_line(now, 0, false).unwrap();
     assert!(wait.abs_diff(STEP * line.len() as u32) < 5 * STEP, "{wait:?} behind {} calls", line.len());
-    assert_eq!(scheduler.run_time(0), TIMEOUT.mul_f64(0.85));
+    assert_eq!(scheduler.run_time(0), TIMEOUT * 3 / 4);
 }
 
 #[test]
@@ -113,54 +113,36 @@ fn a_full_queue_shortens_a_long_line() {
     assert!(scheduler.method_load(now, 0).2.unwrap() < 10);
 }
 
-/// Runs a surge of method 0 with this rate and length, beside a steady method 1 on the same pool. That serves 100 calls per second.
-fn surge_beside(seed: u64, surge: (f64, f64), other_rate: f64) -> Vec<Job> {
-    let rng = &mut Rng::with_seed(seed);
-    let surge = arrivals(rng, &[(10.0, 5.0), surge]);
-    let other = arrivals(rng, &[(other_rate, 30.0)]);
-
-    let call = |method| move |at| Job { method, ..Job::new(at, 0.01, 10.0) };
-    simulate(&[1], surge.into_iter().map(call(0)).chain(other.into_iter().map(call(1))).collect())
-}
-
 #[test]
 fn a_surge_that_needs_most_of_its_timeout_loses_no_call_to_another_method() {
-    // In the order of arrival, the last call of the surge takes about 9 s.
-    let jobs = [0, 1, 2, 3].map(|seed| surge_beside(seed, (300.0, 4.0), 25.0)).concat();
+    // In the order of arrival, the last call of the surge takes about 8.7 s.
+    let losses = [0, 1, 2, 3].map(|seed| {
+        let rng = &mut Rng::with_seed(seed);
+        let surge = arrivals(rng, &[(10.0, 5.0), (300.0, 3.85)]);
+        let other = arrivals(rng, &[(25.0, 30.0)]);
 
-    assert!(jobs.iter().any(|job| job.waited > 0.0), "the surge gets a limit");
-    assert_eq!(jobs.iter().filter(|job| job.latency.is_none()).count(), 0);
+        let call = |method| move |at| Job { method, ..Job::new(at, 0.01, 10.0) };
+        let jobs =
+            simulate(&[1], surge.into_iter().map(call(0)).chain(other.into_iter().map(call(1))).collect());
+        assert!(jobs.iter().any(|job| job.waited > 0.0), "the surge gets a limit");
+        jobs.iter().filter(|job| job.latency.is_none()).count()
+    });
+    assert_eq!(losses, [0; 4]);
 }
 
 #[test]
-fn a_busy_method_gets_the_part_of_a_long_line_that_a_surge_has_left() {
-    // The line peaks at about 7.5 s. The steady method then gets most of its calls. With its own part alone, 2500 calls would wait.
-    let jobs = [0, 1, 2, 3].map(|seed| surge_beside(seed, (130.0, 9.4), 50.0)).concat();
+fn a_long_line_stays_within_its_timeout_beside_a_steady_line_at_another_pool() {
+    let rng = &mut Rng::with_seed(0);
+    let overload =
+        arrivals(rng, &[(10.0, 40.0), (200.0, 30.0)]).into_iter().map(|at| Job::new(at, 0.01, 10.0));
 
-    let waits = jobs.iter().filter(|job| job.waited > 0.0).count();
-    assert!(waits < 250 && jobs.iter().all(|job| job.latency.is_some()), "{waits} calls wait");
-}
+    // Its calls take about 5 s.
+    let steady = arrivals(rng, &[(100.0, 20.0), (1_500.0, 10.0), (1_000.0, 50.0)]).into_iter();
+    let steady = steady.map(|at| Job { method: 1, pool: 1, ..Job::new(at, 0.001, 10.0) });
 
-/// Returns the calls that time out after their start in an overload of method 0. The `other` calls are of method 1.
-fn timeouts_of_overload_beside(other: Vec<Job>, from: f64) -> usize {
-    let overload = arrivals(&mut Rng::with_seed(0), &[(10.0, from), (200.0, 30.0)]);
-    let overload = overload.into_iter().map(|at| Job::new(at, 0.01, 10.0));
-
-    let jobs =
-        simulate(&[1, 1], overload.chain(other.into_iter().map(|job| Job { method: 1, ..job })).collect());
-    jobs.iter().filter(|job| job.method == 0 && job.has_started && job.latency.is_none()).count()
-}
-
-#[test]
-fn a_long_line_counts_neither_a_surge_that_has_drained_nor_a_shorter_line_at_another_pool() {
-    let rng = &mut Rng::with_seed(1);
-    let drained = arrivals(rng, &[(10.0, 5.0), (200.0, 7.0)]).into_iter().map(|at| Job::new(at, 0.01, 10.0));
-    let elsewhere = arrivals(rng, &[(100.0, 20.0), (1_500.0, 6.0), (1_000.0, 30.0)]).into_iter();
-    let elsewhere = elsewhere.map(|at| Job { pool: 1, ..Job::new(at, 0.001, 10.0) });
-
-    let timeouts =
-        [drained.collect(), elsewhere.collect()].map(|other| timeouts_of_overload_beside(other, 20.0));
-    assert!(timeouts.iter().all(|count| *count < 10), "{timeouts:?}");
+    let jobs = simulate(&[1, 1], overload.chain(steady).collect());
+    let timeouts = jobs.iter().filter(|job| job.has_started && job.latency.is_none()).count();
+    assert!(timeouts < 10, "{timeouts}");
 }
 
 #[test]
