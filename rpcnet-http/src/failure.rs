@@ -152,6 +152,7 @@ pub fn status_code(status: &Status) -> StatusCode {
         (Reason::PermissionDenied, Executed::No) => StatusCode::FORBIDDEN,
         (Reason::UnknownMethod, Executed::No) => StatusCode::NOT_FOUND,
         (Reason::MessageTooLarge, Executed::No) => StatusCode::PAYLOAD_TOO_LARGE,
+        (reason::QUORUM_LOST, Executed::No) => StatusCode::SERVICE_UNAVAILABLE,
         (Reason::RequestIdReused, _) => StatusCode::UNPROCESSABLE_ENTITY,
         (Reason::ConnectionLost, Executed::Unknown) => StatusCode::BAD_GATEWAY,
         (

@@ -64,6 +64,7 @@ async fn there_is_no_quorum_and_no_leader() {
 
     let error = node.require_quorum().unwrap_err();
     assert_eq!(error.reason(), QUORUM_LOST);
+    assert_eq!(rpcnet_http::status_code(&error), 503);
     assert_contains(error, &["no gossip"]);
     assert!(!node.quorum().borrow().held);
 
