@@ -12,8 +12,7 @@
 //! multiply the calls shows in a pause: its queue does not grow.
 //!
 //! A job that paces its calls shows neither sign, and its early rejections would keep the overload alive. An overload therefore also ends
-//! when the capacity has recovered, when one flow has taken over the starts of the other flows, and after a fixed time. Early rejections
-//! start no further overload.
+//! when the capacity has recovered, when one flow has taken over the starts of the other flows, and after a fixed time.
 
 use std::time::{Duration, Instant};
 
@@ -87,8 +86,8 @@ const BACKOFF_MAX: u32 = 8;
 /// The rise of the started calls that ends an overload. A smaller one occurs when other workers or methods take less of a shared pool.
 const RECOVERY_RATIO: f64 = 1.5;
 
-/// The most timeouts with early rejections in a row. At 120 % load, 7 to 14 pass until they start again. Calls are slow in that
-/// time, and some time out after their start.
+/// The most timeouts with early rejections in a row. A lower value costs useful work: until the early rejections start again, calls
+/// start late, and some of them time out.
 const SHEDDING_MAX: u32 = 32;
 
 impl Overload {
@@ -144,7 +143,7 @@ impl Overload {
         now > self.ends_at || has_shed_long
     }
 
-    /// Records a call that starts after a wait, in the overload and in its `flow` if that has lost calls. Returns whether the overload is over.
+    /// Records a call that starts after a wait. Returns whether the overload is over. `flow` is `None` unless its flow has lost calls.
     pub(super) fn handle_started(
         &mut self,
         now: Instant,

@@ -25,7 +25,8 @@ pub(in super::super) enum Ordinary {
     JobInStall,
     /// The same job at slots, while 400 of its calls take ten times as long.
     SlowJobAtSlots,
-    /// A job of 240 calls at a time starts at most 48 per second. Another caller overloads the worker for 70 s; the calls after that count.
+    /// A job of 240 calls at a time starts at most 48 per second. Another caller overloads the worker for 70 s. Losses count from two
+    /// timeouts after that.
     PacedJobAfterOverload,
     /// 3000 calls of 50 ms arrive at once at slots, with a timeout of 2 min.
     BurstAtSlots,
