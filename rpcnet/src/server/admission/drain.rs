@@ -38,7 +38,7 @@ impl Admission {
 
         // Each poll reads the time again: the call that makes room for this one can be the first that is measured.
         let mut timer = pin!(sleep_until(end));
-        poll_fn(|cx| match end.checked_sub(self.lock().scheduler.run_time(method)) {
+        poll_fn(|cx| match end.checked_sub(self.lock().scheduler.call_time(method)) {
             Some(last_start) if Instant::now() < last_start => {
                 timer.as_mut().reset(last_start);
                 timer.as_mut().poll(cx)

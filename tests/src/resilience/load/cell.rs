@@ -132,11 +132,23 @@ impl Cell {
 
         let mut measurements = self.measure_overload(&jobs, start..end, capacity);
         if self.case == Case::Flood {
-            let protected = || jobs.iter().filter(|job| job.sender != Sender::Any);
-            let succeeded = protected().filter(|job| job.latency.is_some()).count();
-            measurements.push((Goal::Protected, 100.0 * succeeded as f64 / protected().count() as f64));
+            measurements.extend(self.measure_protection(&jobs));
         }
         measurements
+    }
+
+    fn measure_protection(self, jobs: &[Job]) -> Measurements {
+        let succeeded_from = |at| {
+            let protected = || jobs.iter().filter(|job| job.sender != Sender::Any && job.at >= at);
+            100.0 * protected().filter(|job| job.latency.is_some()).count() as f64
+                / protected().count() as f64
+        };
+
+        let first_lost = jobs.iter().filter(|job| job.latency.is_none()).map(|job| job.at).min().unwrap_or(0);
+        vec![
+            (Goal::Protected, succeeded_from(0)),
+            (Goal::ProtectedLater, succeeded_from(first_lost + self.timeout() / 2)),
+        ]
     }
 
     fn measure_overload(self, jobs: &[Job], during: std::ops::Range<u64>, capacity: f64) -> Measurements {

@@ -10,6 +10,7 @@ pub(super) enum Goal {
     Median,
     Recovery,
     Protected,
+    ProtectedLater,
     UnevenTail,
     SlotsTail,
     ExceededSlots,
@@ -50,6 +51,12 @@ impl Goal {
             Self::Protected => {
                 ("protected", "quiet and urgent calls that succeed beside a flood, %", "at least 99.9", 99.9)
             }
+            Self::ProtectedLater => (
+                "protected_later",
+                "the same from half a timeout after the first lost call was sent, %",
+                "at least 99.9",
+                99.9,
+            ),
             Self::UnevenTail => {
                 ("p99_uneven", "p99 with uneven workers, relative to the ideal", "at most 4", 4.0)
             }
@@ -82,7 +89,9 @@ impl Goal {
     /// Returns the distance of a value from a perfect result.
     pub(super) fn shortfall(self, value: f64) -> f64 {
         match self {
-            Self::UsefulWork | Self::Protected | Self::Succeeded | Self::IdealWork => 100.0 - value,
+            Self::UsefulWork | Self::Protected | Self::ProtectedLater | Self::Succeeded | Self::IdealWork => {
+                100.0 - value
+            }
             _ => value,
         }
     }

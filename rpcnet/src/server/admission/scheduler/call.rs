@@ -129,7 +129,7 @@ pub(crate) enum Refusal {
     QueueFull,
     /// The call can no longer finish before its deadline.
     Expired,
-    /// The call has expired under an automatic limit, and its rejection waits for [`Call::rejection_time`]. A batch job replaces each
+    /// An automatic limit has no place for the call, and its rejection waits for [`Call::rejection_time`]. A batch job replaces each
     /// rejected call, and would otherwise lose calls faster than without the limit.
     Postponed,
     /// Other calls of its flow have expired.

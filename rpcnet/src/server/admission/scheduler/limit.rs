@@ -1,27 +1,25 @@
 //! The automatic limit of an overloaded method.
 //!
-//! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
-//! 2. At first, it keeps a *long line* of three quarters of the timeout: other methods on the pool would pass the calls in its queue.
-//! 3. Once a call is lost or would be, or calls wait for a second limit, as many calls run as return within a target time, but at least the
-//!    *floor*: about as many as the line has served at once. By Little's law, the limit thus rises while calls are faster than the target.
-//! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
+//! 1. A method has no limit until its calls wait in a `line` that has outgrown their timeout, or blocks the runtime.
+//! 2. As many calls then run as return within a target time, but at least the *floor*: about as many as the line has served at once. By
+//!    Little's law, the limit thus rises while calls are faster than the target.
+//! 3. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
 //!    that compute need a tenth of the timeout, because their responses also wait in the runtime.
-//! 5. All limited methods of a server aim at the highest of their needs, because they can share a pool.
-//! 6. If calls are late even at the floor, by more than other methods can cause, rule 4 applies to three times their duration.
-//! 7. The limit ends if its target or its calls take more than half of the timeout.
-//! 8. It ends if no call returns for too long, because handlers can wait for further calls.
-//! 9. It also ends when no call has reached it for two timeouts.
+//! 4. All limited methods of a server aim at the highest of their needs, because they can share a pool.
+//! 5. If calls are late even at the floor, by more than other methods can cause, rule 3 applies to three times their duration.
+//! 6. The limit ends if its target or its calls take more than half of the timeout.
+//! 7. It ends if no call returns for too long, because handlers can wait for further calls.
+//! 8. It also ends when no call has reached it for two timeouts.
 
 use std::time::{Duration, Instant};
 
-use super::{
-    CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of, most_of,
-};
+use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
 
 #[derive(Debug)]
 pub(super) struct Limit {
-    /// The end of the long line. Handlers that compute never get one, because it would block the runtime.
-    pub(super) shortened_at: Option<Instant>,
+    pub(super) started_at: Instant,
+    /// When the first call that has started under the limit returned. Until then, the pool can do the work of calls that have timed out.
+    drained_at: Option<Instant>,
     timeout: Duration,
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
@@ -45,7 +43,7 @@ pub(super) struct Limit {
 /// With two calls, one can run while the other is on its way.
 const LIMIT_MIN: usize = 2;
 
-/// The share of the timeout in rule 4. The rest of the timeout is for the queue, and for calls that are slower than the mean.
+/// The share of the timeout in rule 3. The rest of the timeout is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
 
 /// The target of handlers that compute, as a share of the timeout. It leaves time for the wait of responses in the runtime.
@@ -54,11 +52,11 @@ const COMPUTING_SHARE: f64 = 0.1;
 /// The period of the moving average, in target times. With a shorter one, the limit varies so much that the bottleneck is sometimes idle.
 const WINDOW_TARGETS: f64 = 2.0;
 
-/// The number of calls and the factor in rule 6. With a lower factor, the limit would rise only slowly at a provider with room.
+/// The number of calls and the factor in rule 5. With a lower factor, the limit would rise only slowly at a provider with room.
 const FLOOR_CALLS: usize = 16;
 const FLOOR_SLOWDOWN: u32 = 3;
 
-/// The timeouts that a line can need to drain, in the rules 8 and 9. Other workers at the same database can start their limits later.
+/// The timeouts that a line can need to drain, in the rules 7 and 8. Other workers at the same database can start their limits later.
 const DRAIN_TIMEOUTS: u32 = 2;
 
 impl Limit {
@@ -68,7 +66,7 @@ impl Limit {
         let computes = last.ending == Ending::Computed;
 
         // Half of the target is still above the usual duration. Below that, the limit would fall without end. If only few calls
-        // return per timeout, the usual duration can include a wait, and rule 6 is soon reached.
+        // return per timeout, the usual duration can include a wait, and rule 5 is soon reached.
         let reliable_target = target.filter(|_| last.returned_meanwhile > RECENT_CALLS as usize);
         let need = target.unwrap_or(timeout).min(timeout.mul_f64(NEED_SHARE_MAX));
         let need = need.max(reliable_target.unwrap_or_default() / TOLERANCE);
@@ -78,7 +76,8 @@ impl Limit {
         let computing_target = timeout.mul_f64(COMPUTING_SHARE).clamp(need, SAMPLE_CALLS * need);
 
         Self {
-            shortened_at: computes.then_some(now),
+            started_at: now,
+            drained_at: None,
             timeout,
             target: if computes { computing_target } else { need },
             computes,
@@ -96,23 +95,7 @@ impl Limit {
     /// Returns the number of calls that can run now.
     #[inline]
     pub(super) fn value(&self) -> usize {
-        let time = self.long_line().unwrap_or(self.target);
-        ((self.throughput * time.as_secs_f64()).ceil() as usize).max(self.floor)
-    }
-
-    /// Returns the time that a call needs in the long line, if the limit still keeps one.
-    #[inline]
-    pub(super) fn long_line(&self) -> Option<Duration> {
-        self.shortened_at.is_none().then(|| most_of(self.timeout))
-    }
-
-    /// Returns the time until a call returns behind this number of others, if the limit still keeps its long line.
-    pub(super) fn time_in_long_line(&self, calls: usize) -> Option<Duration> {
-        Some(self.long_line()?.mul_f64((calls + 1) as f64 / self.value() as f64))
-    }
-
-    pub(super) fn shorten_line(&mut self, now: Instant) {
-        self.shortened_at.get_or_insert(now);
+        ((self.throughput * self.target.as_secs_f64()).ceil() as usize).max(self.floor)
     }
 
     pub(super) fn is_useless(&self, mean_seconds: f64) -> bool {
@@ -145,13 +128,7 @@ impl Limit {
     }
 
     pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, calls_wait: bool) {
-        if call.has_timed_out() {
-            self.shorten_line(now);
-        }
-
-        // The noise of a short window would make calls time out in a long line.
-        let long_window = self.long_line().map_or(Duration::ZERO, half_of);
-        let window = self.target.mul_f64(WINDOW_TARGETS).max(long_window).as_secs_f64();
+        let window = self.target.as_secs_f64() * WINDOW_TARGETS;
         let elapsed = now.saturating_duration_since(self.measured_at).as_secs_f64();
         self.measured_at = now;
 
@@ -160,8 +137,14 @@ impl Limit {
 
         self.postpone_stall(now, call);
 
+        if call.has_timed_out() || call.run.started_at <= self.started_at {
+            return;
+        }
+        let drained_at = *self.drained_at.get_or_insert(now);
+
         // The limit is rounded up, so it can stay one above its floor.
-        if calls_wait && call.run.concurrency as usize <= self.floor + 1 && !call.has_timed_out() {
+        if calls_wait && call.run.concurrency as usize <= self.floor + 1 && call.run.started_at >= drained_at
+        {
             self.handle_call_at_floor(call.duration);
         }
     }
@@ -184,7 +167,6 @@ impl Limit {
             return;
         }
 
-        // The first of them can have waited for the work of calls that had timed out.
         let median = *self.calls_at_floor.select_nth_unstable(FLOOR_CALLS / 2).1;
         self.calls_at_floor.clear();
 

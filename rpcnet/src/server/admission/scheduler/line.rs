@@ -1,8 +1,8 @@
 //! Recognizes a line inside the handlers of a method, such as that of a pool, and the moment at which it needs a limit.
 //!
 //! In a line, calls get slower and more numerous together, and hardly any call passes the others. A provider that gets slower, a surge,
-//! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only if it
-//! outgrows the timeout. A burst makes it longer only once, so neither its growth nor its timeouts count.
+//! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only when it
+//! has outgrown the timeout of most of its calls. A burst makes it longer only once, so neither its growth nor its timeouts count.
 //!
 //! A wait in nested calls is the line of the next tier. A second limit before that tier would leave it idle at times, and the workers
 //! without a limit would displace those with one.
@@ -24,6 +24,8 @@ pub(super) struct Line {
     last_in_line: Option<EndedCall>,
     /// The timeouts since then, less the calls that have returned between them.
     timeouts: u32,
+    /// The mean reciprocal of the timeouts of the recently started calls, per second. Unlike their mean, it ignores a few very long ones.
+    urgency: f64,
     delay: Option<Delay>,
     /// The time between two returns in the last sample, if its calls were in order.
     last_seconds_per_call: Option<f64>,
@@ -134,8 +136,10 @@ impl Line {
             self.burst_at = Some(now);
         }
 
-        let timeout = || waited + deadline.saturating_duration_since(now);
-        let share = if waited.is_zero() { 0.0 } else { waited.div_duration_f64(timeout()) };
+        let timeout = (waited + deadline.saturating_duration_since(now)).max(NOISE_TIME).as_secs_f64();
+        self.urgency += (timeout.recip() - self.urgency) / f64::from(RECENT_CALLS);
+
+        let share = if waited.is_zero() { 0.0 } else { waited.as_secs_f64() / timeout };
         self.backlog_share += (share - self.backlog_share) / f64::from(RECENT_CALLS);
     }
 
@@ -164,12 +168,17 @@ impl Line {
         } else {
             self.handle_returned(now, call, running)
         };
-        if !needs_limit {
+
+        // A limit would hold back the calls with more time too, although their line can still end in time.
+        let timeout = (call.run.waited + call.timeout).max(NOISE_TIME).as_secs_f64();
+        let are_most_more_patient = f64::from(TOLERANCE) * timeout * self.urgency < 1.0;
+        if !needs_limit || are_most_more_patient {
             return None;
         }
 
         // If the limit ends and still no call returns, timeouts start it again.
-        *self = Self { usual: self.usual, last_in_line: self.last_in_line, ..Self::default() };
+        let Self { usual, last_in_line, urgency, .. } = *self;
+        *self = Self { usual, last_in_line, urgency, ..Self::default() };
         self.last_in_line
     }
 
@@ -224,19 +233,23 @@ impl Line {
         // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.
         let blocks_runtime =
             call.ending == Ending::Computed && call.duration > target && running >= SAMPLE_CALLS as usize;
-        let is_growing = steps > 0 && blocks_runtime || is_line && self.will_time_out(call, running, steps);
+        let needs_limit =
+            steps > 0 && blocks_runtime || is_line && self.has_outgrown_timeout(call, running, steps);
 
         // A line that grows very fast or very slowly reaches the timeout before its steps show.
         let is_long = steps > 0 && call.duration > target.min(half_of(call.timeout))
             || is_in_order && call.duration > most_of(call.timeout);
 
-        self.last_in_line = (is_growing || is_long).then_some(call);
+        self.last_in_line = (needs_limit || is_long).then_some(call);
         self.timeouts = if is_long { self.timeouts.saturating_sub(1) } else { 0 };
-        is_growing
+        needs_limit
     }
 
-    /// Returns whether calls time out if the line grows once more by as much as during this call.
-    fn will_time_out(&self, call: EndedCall, running: usize, steps: u32) -> bool {
+    /// Returns whether a call that is sent now times out behind the `running` ones, beyond chance. `call` has just passed the line.
+    ///
+    /// The line is not extrapolated, because a surge can end at any moment. A limit changes the order of calls, and would then lose
+    /// some that have just enough time.
+    fn has_outgrown_timeout(&self, call: EndedCall, running: usize, steps: u32) -> bool {
         let throughput = call.returned_meanwhile.max(call.run.concurrency as usize) as f64 / call.seconds();
         let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
 
@@ -246,12 +259,8 @@ impl Line {
             steps >= STEPS_MIN && THROUGHPUT_CHANGE_MAX * throughput > step.concurrency / step.seconds;
 
         // Without steps, further calls show only that this worker has a larger part of a shared line.
-        let own_growth = if has_steps && !self.has_met_burst(call) { seconds - call.seconds() } else { 0.0 };
-        let backlog = self.backlog_share * (call.run.waited + call.timeout).as_secs_f64();
-        let growth = own_growth + backlog - call.run.waited.as_secs_f64();
-
-        let seconds_now = call.seconds() + growth;
-        seconds_now + growth > call.timeout.as_secs_f64()
+        let seconds = if has_steps && !self.has_met_burst(call) { seconds } else { call.seconds() };
+        seconds > (1.0 - self.backlog_share) * (call.run.waited + call.timeout).as_secs_f64()
     }
 }
 

@@ -60,7 +60,7 @@ impl Method {
         }
     }
 
-    /// Returns the expected duration of a call that starts after a wait. A long line does not count, because it can be shortened.
+    /// Returns the expected duration of a call that starts after a wait.
     #[inline]
     pub(super) fn call_time(&self) -> Duration {
         let mean = Duration::from_secs_f64(self.mean_seconds);
@@ -95,30 +95,21 @@ impl Method {
     }
 
     /// Records a call that does not start, and returns the refusal for its client.
-    pub(super) fn handle_refused(&mut self, now: Instant, refusal: Refusal) -> Refusal {
+    pub(super) fn handle_refused(&mut self, refusal: Refusal) -> Refusal {
         if matches!(refusal, Refusal::Full { .. }) {
             return refusal;
         }
 
         self.counts.shed += 1;
-        let Some(limit) = &mut self.limit else { return refusal };
-        limit.shorten_line(now);
 
         // If handlers compute, a postponed rejection would wait in the runtime beyond its deadline.
-        if refusal == Refusal::Expired && !limit.computes { Refusal::Postponed } else { refusal }
-    }
-
-    /// Shortens a long line if the next waiting call would time out in it. Returns whether it has done so.
-    pub(super) fn shorten_line_for_next(&mut self, now: Instant) -> bool {
-        let Some(limit) = &mut self.limit else { return false };
-        let ends_at = limit.long_line().map(|time| now + time);
-
-        let would_time_out =
-            ends_at.zip(self.queue.next_deadline()).is_some_and(|(end, deadline)| end > deadline);
-        if would_time_out {
-            limit.shorten_line(now);
+        let can_postpone = self.limit.as_ref().is_some_and(|limit| !limit.computes);
+        match refusal {
+            Refusal::Expired if can_postpone => Refusal::Postponed,
+            // While hardly any call returns, no other call gains from an early rejection.
+            Refusal::Shed if can_postpone && !self.has_call_time() => Refusal::Postponed,
+            _ => refusal,
         }
-        would_time_out
     }
 
     /// Returns the limit, unless it has become unused since the last call.
@@ -134,11 +125,9 @@ impl Method {
         let has_returned = ending != Ending::Dropped;
         self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
-        // Under a limit, timeouts and the calls from before its short line show the old line instead of the next call.
+        // Under a limit, timeouts and the calls from before it show the old line instead of the next call.
         let is_typical = match &self.limit {
-            Some(limit) => {
-                has_returned && run.has_place && limit.shortened_at.is_some_and(|at| run.started_at > at)
-            }
+            Some(limit) => has_returned && run.has_place && run.started_at > limit.started_at,
             None => has_returned && run.has_place || self.gate != Gate::Automatic,
         };
         if is_typical {

@@ -138,10 +138,7 @@ impl Scheduler {
     /// A call that `has_waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
     pub(super) fn wait_in_line(&self, now: Instant, method: usize, has_waited: bool) -> Option<Duration> {
-        let Method { line, limit, places, .. } = &self.methods[method];
-        if let Some(limit) = limit.as_ref().filter(|_| self.has_place(method)) {
-            return limit.time_in_long_line(*places)?.checked_sub(limit.target);
-        }
+        let Method { line, places, .. } = &self.methods[method];
 
         let proven = line.expected_delay(now, *places);
         if has_waited { proven.or_else(|| line.possible_delay(*places)) } else { proven }
@@ -239,23 +236,12 @@ impl Scheduler {
         self.methods[method].call_time()
     }
 
-    /// Returns the duration of a call that starts after a wait, including a long line.
-    pub(super) fn run_time(&self, method: usize) -> Duration {
-        let method = &self.methods[method];
-        method.limit.as_ref().and_then(Limit::long_line).unwrap_or_else(|| method.call_time())
-    }
-
     /// Estimates how long a call waits behind this number of calls.
     pub(super) fn expected_wait(&self, method: usize, calls_ahead: usize) -> Duration {
         /// The duration that is assumed before the first call has ended.
         const UNKNOWN_CALL_TIME: Duration = Duration::from_secs(1);
 
         let method = &self.methods[method];
-        let calls = method.places + calls_ahead;
-        if let Some(time) = method.limit.as_ref().and_then(|limit| limit.time_in_long_line(calls)) {
-            return time;
-        }
-
         let at_once = match method.gate {
             Gate::Slots(slots) => self.slots[slots].max,
             _ => method.limit.as_ref().map_or(method.counts.running, Limit::value),
@@ -275,19 +261,14 @@ impl Scheduler {
         self.running >= self.ceilings.running_max
     }
 
-    /// Gives a limit the target of the others. On a shared pool, a method with a higher target or a long line would displace them.
+    /// Gives a limit the target of the others. On a shared pool, a method with a higher target would displace them.
     fn aim_limit(&mut self, now: Instant, index: usize) {
         let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
         let highest_target = limits().map(|limit| limit.target).max().unwrap_or_default();
         let is_crowded = limits().any(Limit::keeps_throughput);
-        let has_several =
-            self.waiting.iter().filter(|index| self.methods[**index].limit.is_some()).count() > 1;
 
         if let Some(limit) = &mut self.methods[index].limit {
             limit.aim(highest_target, is_crowded);
-            if has_several {
-                limit.shorten_line(now);
-            }
         }
     }
 

@@ -56,7 +56,7 @@ struct Rate {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
     Slots,
-    /// A growing line has started an automatic limit, or the calls have reached the limit of the server.
+    /// The length of a line has started an automatic limit, or the calls have reached the limit of the server.
     #[default]
     Growth,
     /// Timeouts have started an automatic limit. A batch job that meets a slow database has this cause.

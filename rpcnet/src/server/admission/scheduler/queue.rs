@@ -87,11 +87,6 @@ impl Queue {
         self.order.first_key_value().map(|(_, ((priority, _), _))| *priority)
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let (next, _) = self.next_and_newest(false)?;
-        self.waiters[&next].call.deadline
-    }
-
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         self.timers.first().map(|(at, _)| *at)
     }

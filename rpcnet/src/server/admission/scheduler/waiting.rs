@@ -16,7 +16,7 @@ impl Scheduler {
         // Another worker can have room.
         let expected_wait = self.wait_in_line(now, method, !call.waited.is_zero());
         if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) {
-            self.refuse(now, method, ticket, Refusal::Full { expected_wait });
+            self.refuse(method, ticket, Refusal::Full { expected_wait });
             return ticket;
         }
         if let Some(run) = self.try_start(now, method, call.deadline, call.waited) {
@@ -26,7 +26,7 @@ impl Scheduler {
 
         self.methods[method].limit.iter_mut().for_each(|limit| limit.handle_reached(now));
         if let Some(refusal) = self.refusal_at_arrival(now, method, &call) {
-            self.refuse(now, method, ticket, refusal);
+            self.refuse(method, ticket, refusal);
         } else {
             let call_time = self.methods[method].call_time();
             self.methods[method].queue.push(now, ticket, call, call_time);
@@ -91,7 +91,7 @@ impl Scheduler {
         }
         if let Some((method, ticket)) = displaced.flatten() {
             self.handle_cancelled(now, method, ticket);
-            self.refuse(now, method, ticket, Refusal::QueueFull);
+            self.refuse(method, ticket, Refusal::QueueFull);
         }
         None
     }
@@ -148,10 +148,6 @@ impl Scheduler {
         };
 
         let method = &mut self.methods[index];
-        if method.shorten_line_for_next(now) {
-            return true;
-        }
-
         let prefers_newest = method.prefers_newest(self.ceilings.queued_max);
         let Some((ticket, result)) =
             method.queue.pop(now, method.call_time(), method.deviation(), prefers_newest)
@@ -168,7 +164,7 @@ impl Scheduler {
                 let run = self.handle_started(run);
                 self.outputs.push_back((ticket, Ok(run)));
             }
-            Err(refusal) => self.refuse(now, index, ticket, refusal),
+            Err(refusal) => self.refuse(index, ticket, refusal),
         }
 
         self.handle_dequeued(now, index);
@@ -185,13 +181,13 @@ impl Scheduler {
                 return;
             };
 
-            self.refuse(now, index, ticket, refusal);
+            self.refuse(index, ticket, refusal);
             self.handle_dequeued(now, index);
         }
     }
 
-    fn refuse(&mut self, now: Instant, method: usize, ticket: Ticket, refusal: Refusal) {
-        let refusal = self.methods[method].handle_refused(now, refusal);
+    fn refuse(&mut self, method: usize, ticket: Ticket, refusal: Refusal) {
+        let refusal = self.methods[method].handle_refused(refusal);
         self.outputs.push_back((ticket, Err(refusal)));
     }
 

@@ -34,6 +34,15 @@ fn useful_work(jobs: &[Job], pool: usize, during: std::ops::Range<f64>) -> (f64,
     )
 }
 
+/// Returns the number of lost calls that `matches`, without those that are sent before a limit can protect them.
+///
+/// A limit starts when its line already loses calls. The calls that are sent soon after that wait for the same line.
+fn losses_under_limit(jobs: &[Job], matches: impl Fn(&Job) -> bool) -> usize {
+    let lost = || jobs.iter().filter(|job| job.latency.is_none());
+    let first = lost().map(|job| job.at).fold(f64::INFINITY, f64::min);
+    lost().filter(|job| matches(job) && job.at > first + job.timeout / 2.0).count()
+}
+
 /// Asserts that each call succeeds whose work fits its timeout. `work` gets the time of the arrival.
 fn assert_loses_nothing(
     pool: usize,
@@ -70,6 +79,18 @@ fn an_overloaded_pool_stays_useful_and_fast() {
             useful > 0.95 && median < 6.0 * call_time,
             "{factor} times {capacity}/s: {useful}, {median} s"
         );
+    }
+}
+
+#[test]
+fn the_work_of_calls_that_have_timed_out_before_a_limit_does_not_raise_its_target() {
+    for seed in 0..3 {
+        let rng = &mut Rng::with_seed(seed);
+        let times = arrivals(rng, &[(120.0, 5.0), (312.0, 100.0)]);
+        let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, 0.05), 10.0)).collect();
+
+        let (_, median) = useful_work(&simulate(&[12], jobs), 12, 5.0..105.0);
+        assert!(median < 0.3, "seed {seed}: {median} s");
     }
 }
 
@@ -137,6 +158,9 @@ fn calls_of(seed: u64, methods: &[(f64, f64, usize)], slowdown: impl Fn(usize, f
     jobs
 }
 
+/// The part of [`calls_of`] in which an overload of twice the capacity has a limit, and the line from before it has drained.
+const LIMITED: std::ops::Range<f64> = 40.0..90.0;
+
 fn lost_calls(jobs: &[Job], method: usize) -> usize {
     jobs.iter().filter(|job| job.method == method && job.latency.is_none()).count()
 }
@@ -148,7 +172,7 @@ fn methods_that_share_a_pool_keep_it_useful() {
 
         for seed in 0..2 {
             let jobs = simulate(&[pool], calls_of(seed, &methods, |_, _| 1.0));
-            let (useful, median) = useful_work(&jobs, pool, 15.0..90.0);
+            let (useful, median) = useful_work(&jobs, pool, LIMITED);
             assert!(useful > 0.95, "{count} methods, seed {seed}: {useful}");
 
             // Each method runs two calls at least, which alone take that long with 12 methods.
@@ -158,11 +182,11 @@ fn methods_that_share_a_pool_keep_it_useful() {
 }
 
 #[test]
-fn a_light_method_loses_no_call_to_heavy_ones_on_its_pool() {
+fn a_light_method_loses_no_call_to_limited_ones_on_its_pool() {
     let jobs =
         simulate(&[10], calls_of(0, &[(0.1, 100.0, 0), (0.05, 200.0, 0), (0.005, 100.0, 0)], |_, _| 1.0));
 
-    assert_eq!(lost_calls(&jobs, 2), 0);
+    assert_eq!(losses_under_limit(&jobs, |job| job.method == 2), 0);
     assert!(useful_work(&jobs, 10, 15.0..90.0).0 > 0.95);
 }
 
@@ -174,7 +198,7 @@ fn overloaded_methods_with_their_own_pools_each_stay_useful() {
 
     for (index, size) in pools.into_iter().enumerate() {
         let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
-        assert!(useful_work(&jobs, size, 15.0..90.0).0 > 0.95, "pool {index}");
+        assert!(useful_work(&jobs, size, LIMITED).0 > 0.95, "pool {index}");
     }
 }
 
@@ -251,7 +275,7 @@ fn a_provider_with_room_that_gets_gradually_slower_loses_nothing() {
 }
 
 #[test]
-fn a_flood_displaces_neither_a_quiet_caller_nor_a_higher_priority() {
+fn a_limited_flood_displaces_neither_a_quiet_caller_nor_a_higher_priority() {
     let rng = &mut Rng::with_seed(3);
     let jobs = arrivals(rng, &[(40.0, 5.0), (240.0, 40.0)]).into_iter().map(|at| {
         let (caller, priority) =
@@ -260,8 +284,8 @@ fn a_flood_displaces_neither_a_quiet_caller_nor_a_higher_priority() {
     });
 
     let jobs = simulate(&[4], jobs.collect());
-    let lost: Vec<_> = jobs.iter().filter(|job| job.latency.is_none()).collect();
-    assert!(lost.len() > 5_000 && lost.iter().all(|job| (job.caller, job.priority) == (0, Priority::Normal)));
+    assert!(lost_calls(&jobs, 0) > 5_000);
+    assert_eq!(losses_under_limit(&jobs, |job| (job.caller, job.priority) != (0, Priority::Normal)), 0);
 }
 
 #[test]
@@ -274,11 +298,7 @@ fn a_quiet_caller_loses_nothing_when_many_busy_ones_start_to_lose_calls() {
         });
 
         let jobs = simulate(&[4], jobs.collect());
-        assert_eq!(
-            jobs.iter().filter(|job| job.caller == 50 && job.latency.is_none()).count(),
-            0,
-            "seed {seed}"
-        );
+        assert_eq!(losses_under_limit(&jobs, |job| job.caller == 50), 0, "seed {seed}");
     }
 }
 

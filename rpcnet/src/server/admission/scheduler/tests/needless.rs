@@ -8,10 +8,9 @@ use std::{
 use fastrand::Rng;
 
 use super::{
-    super::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler},
+    super::{Ending, Gate, Refusal, Run, Scheduler},
     model::{DEFAULTS, Job, arrivals, simulate},
 };
-use crate::base::Priority;
 
 const STEP: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,77 +71,45 @@ impl Pool {
     }
 }
 
-/// Returns a pool whose limit keeps a long line that is not full yet.
-fn pool_with_long_line() -> Pool {
+#[test]
+fn a_surge_that_needs_nearly_its_whole_timeout_loses_no_call_to_another_method_or_caller() {
+    let losses = |seed, method| {
+        let rng = &mut Rng::with_seed(seed);
+        let call = |at| Job::new(at, 0.01, 10.0);
+
+        // In the order of arrival, the last call of the surge takes about 9.6 s.
+        let surge = (0..1_280).map(|number| 5.0 + f64::from(number) / 300.0);
+        let surge = arrivals(rng, &[(10.0, 5.0)]).into_iter().chain(surge).map(call);
+        let other =
+            arrivals(rng, &[(25.0, 30.0)]).into_iter().map(|at| Job { method, caller: 1, ..call(at) });
+
+        let jobs = simulate(&[1], surge.chain(other).collect());
+        jobs.iter().filter(|job| job.latency.is_none()).count()
+    };
+    assert_eq!([0, 1].map(|method| [0, 1, 2, 3].map(|seed| losses(seed, method))), [[0; 4]; 2]);
+}
+
+#[test]
+fn a_line_gets_a_limit_only_if_it_outgrows_the_timeout_of_most_of_its_calls() {
+    let holds_calls = |impatient_share| {
+        let rng = &mut Rng::with_seed(0);
+        let jobs = arrivals(rng, &[(50.0, 5.0), (400.0, 10.0)]).into_iter();
+        let jobs = jobs.map(|at| Job::new(at, 0.01, if rng.f64() < impatient_share { 10.0 } else { 120.0 }));
+        simulate(&[1], jobs.collect()).iter().any(|job| job.waited > 0.0)
+    };
+    assert_eq!([0.05, 0.3, 0.7, 0.95].map(holds_calls), [false, false, true, true]);
+}
+
+#[test]
+fn early_rejections_are_postponed_until_calls_return_under_the_limit() {
     let mut pool = Pool::new();
     while !pool.has_had_limit {
         pool.step(2, true);
     }
+    assert_eq!(pool.scheduler.methods[0].handle_refused(Refusal::Shed), Refusal::Postponed);
 
-    (0..20).for_each(|_| pool.step(0, true));
-    assert!(pool.scheduler.has_place(0));
-    pool
-}
-
-#[test]
-fn a_searching_call_and_a_drain_get_the_time_in_a_long_line() {
-    let Pool { scheduler, now, line, .. } = pool_with_long_line();
-
-    let wait = scheduler.wait_in_line(now, 0, false).unwrap();
-    assert!(wait.abs_diff(STEP * line.len() as u32) < 5 * STEP, "{wait:?} behind {} calls", line.len());
-    assert_eq!(scheduler.run_time(0), TIMEOUT * 3 / 4);
-}
-
-#[test]
-fn a_full_queue_shortens_a_long_line() {
-    let Pool { mut scheduler, now, line, .. } = pool_with_long_line();
-    scheduler.ceilings = Ceilings { running_max: line.len(), queued_max: 0, ..DEFAULTS };
-
-    let (priority, deadline) = (Priority::Normal, Some(now + TIMEOUT));
-    let call = Call {
-        priority,
-        is_continuation: false,
-        caller: 0,
-        deadline,
-        wait_max: None,
-        waited: Duration::ZERO,
-    };
-    scheduler.enqueue(now, 0, call);
-
-    assert_eq!(scheduler.poll_output().unwrap().1.unwrap_err(), Refusal::QueueFull);
-    assert!(scheduler.method_load(now, 0).2.unwrap() < 10);
-}
-
-#[test]
-fn a_surge_that_needs_most_of_its_timeout_loses_no_call_to_another_method() {
-    // In the order of arrival, the last call of the surge takes about 8.7 s.
-    let losses = [0, 1, 2, 3].map(|seed| {
-        let rng = &mut Rng::with_seed(seed);
-        let surge = arrivals(rng, &[(10.0, 5.0), (300.0, 3.85)]);
-        let other = arrivals(rng, &[(25.0, 30.0)]);
-
-        let call = |method| move |at| Job { method, ..Job::new(at, 0.01, 10.0) };
-        let jobs =
-            simulate(&[1], surge.into_iter().map(call(0)).chain(other.into_iter().map(call(1))).collect());
-        assert!(jobs.iter().any(|job| job.waited > 0.0), "the surge gets a limit");
-        jobs.iter().filter(|job| job.latency.is_none()).count()
-    });
-    assert_eq!(losses, [0; 4]);
-}
-
-#[test]
-fn a_long_line_stays_within_its_timeout_beside_a_steady_line_at_another_pool() {
-    let rng = &mut Rng::with_seed(0);
-    let overload =
-        arrivals(rng, &[(10.0, 40.0), (200.0, 30.0)]).into_iter().map(|at| Job::new(at, 0.01, 10.0));
-
-    // Its calls take about 5 s.
-    let steady = arrivals(rng, &[(100.0, 20.0), (1_500.0, 10.0), (1_000.0, 50.0)]).into_iter();
-    let steady = steady.map(|at| Job { method: 1, pool: 1, ..Job::new(at, 0.001, 10.0) });
-
-    let jobs = simulate(&[1, 1], overload.chain(steady).collect());
-    let timeouts = jobs.iter().filter(|job| job.has_started && job.latency.is_none()).count();
-    assert!(timeouts < 10, "{timeouts}");
+    (0..300).for_each(|_| pool.step(2, true));
+    assert_eq!(pool.scheduler.methods[0].handle_refused(Refusal::Shed), Refusal::Shed);
 }
 
 #[test]
@@ -163,19 +130,6 @@ fn an_overload_after_a_burst_gets_a_limit() {
     (0..150).for_each(|_| pool.step(2, true));
 
     assert!(pool.has_had_limit);
-}
-
-#[test]
-fn a_limit_shortens_its_line_when_calls_would_time_out_in_it() {
-    let rng = &mut Rng::with_seed(0);
-    let jobs = arrivals(rng, &[(50.0, 5.0), (200.0, 60.0)]).into_iter().map(|at| Job::new(at, 0.01, 10.0));
-    let jobs = simulate(&[1], jobs.collect());
-
-    let run_times = Vec::from_iter(jobs.iter().filter_map(|job| Some(job.latency? - job.waited)));
-    assert!(run_times.iter().any(|seconds| *seconds > 7.0) && *run_times.last().unwrap() < 0.1);
-
-    // The last calls that enter the long line have just enough time for it.
-    assert!(jobs.iter().filter(|job| job.has_started).count() <= run_times.len() + 2);
 }
 
 #[test]

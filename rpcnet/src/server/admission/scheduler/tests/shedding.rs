@@ -372,14 +372,10 @@ fn the_expected_wait_includes_the_line_from_before_the_limit() {
         scheduler.handle_released(now, run, Ending::Returned);
     }
 
-    let long_wait = scheduler.expected_wait(0, 0);
-    scheduler.methods[0].limit.as_mut().unwrap().shorten_line(now);
     assert!(!scheduler.has_place(0));
 
-    for wait in [long_wait, scheduler.expected_wait(0, 0)] {
-        let ratio = wait.div_duration_f64(Server::STEP * line.len() as u32);
-        assert!((0.5..2.0).contains(&ratio), "{ratio} of the wait behind {} calls", line.len());
-    }
+    let ratio = scheduler.expected_wait(0, 0).div_duration_f64(Server::STEP * line.len() as u32);
+    assert!((0.5..2.0).contains(&ratio), "{ratio} of the wait behind {} calls", line.len());
 }
 
 /// Returns the wait in line of a new call, and of one from a full worker, in steps.
