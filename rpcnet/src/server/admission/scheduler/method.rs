@@ -76,11 +76,10 @@ impl Method {
 
     /// Returns whether a flow that loses calls under its limit starts the newest one first. Otherwise that order only harms a burst.
     ///
-    /// While calls are late, the oldest one would time out. A long queue fills its connections, and would lose calls only in the clients.
-    pub(super) fn prefers_newest(&self, queued_max: usize) -> bool {
+    /// While calls are late, the oldest one would time out.
+    pub(super) fn prefers_newest(&self) -> bool {
         let Some(limit) = &self.limit else { return false };
-        let is_late = self.call_time() >= TOLERANCE * limit.target || !self.has_call_time();
-        is_late || self.queue.len() > queued_max
+        self.call_time() >= TOLERANCE * limit.target || !self.has_call_time()
     }
 
     /// Returns whether enough calls have ended to rely on their mean duration.
@@ -110,6 +109,24 @@ impl Method {
             Refusal::Shed if can_postpone && !self.has_call_time() => Refusal::Postponed,
             _ => refusal,
         }
+    }
+
+    /// Records the length of the queue, and returns whether it has been steady for long enough to end the limit.
+    pub(super) fn review_queue(&mut self, now: Instant) -> bool {
+        let len = (!self.queue.loses_many()).then_some(self.queue.len());
+        self.limit.as_mut().is_some_and(|limit| limit.handle_queue_len(now, len))
+    }
+
+    /// Lets the queue join the line in the handlers, unless the method is known or likely to need its limit.
+    pub(super) fn end_needless_limit(&mut self, now: Instant) {
+        let call_time = self.call_time();
+        let Some(limit) = self.limit.take_if(|limit| !self.queue.loses_many() && limit.can_be_needless(now))
+        else {
+            return;
+        };
+
+        // The other workers can still have their limits. Without a reported wait, this one would get all of their new calls.
+        self.line.handle_proven(now + limit.timeout, call_time.as_secs_f64() / limit.value() as f64);
     }
 
     /// Returns the limit, unless it has become unused since the last call.

@@ -20,7 +20,7 @@ use std::{
 
 pub(super) use self::call::{Call, Ending, Refusal, Run, Ticket, half_of};
 use self::{
-    call::{EndedCall, most_of},
+    call::EndedCall,
     limit::Limit,
     method::{Counts, Method},
 };

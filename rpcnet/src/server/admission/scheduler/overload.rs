@@ -38,7 +38,7 @@ pub(super) struct Overload {
 #[derive(Debug)]
 pub(super) struct Starts {
     since: Instant,
-    count: f64,
+    count: u32,
     rate: Rate,
 }
 
@@ -71,8 +71,8 @@ enum Phase {
 }
 
 /// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, and events exceed their
-/// rate if they are this far ahead of it. A postponed rejection leaves this much for another worker.
-pub(super) const PERIOD_SHARE: f64 = 0.1;
+/// rate if they are this far ahead of it.
+const PERIOD_SHARE: f64 = 0.1;
 
 /// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
 const CALL_TIMES_MIN: u32 = 32;
@@ -150,7 +150,7 @@ impl Overload {
         call_time: Duration,
         mut flow: Option<&mut Starts>,
     ) -> bool {
-        flow.iter_mut().for_each(|flow| flow.count += 1.0);
+        flow.iter_mut().for_each(|flow| flow.count = flow.count.saturating_add(1));
 
         if !self.is_lasting() {
             // A short wait loses about one of these calls per sample by chance.
@@ -171,14 +171,16 @@ impl Overload {
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
-    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
+    ///
+    /// `flow_fits` is true if the other calls of its flow can start in time. The losses of a surge go on for a timeout after its end.
+    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration, flow_fits: bool) {
         if !self.is_lasting() {
             self.rejections.expected += f64::from(SHORT_WAITS_MAX);
         }
 
         let timeouts = now.saturating_duration_since(self.started_at).div_duration_f64(self.timeout);
         match self.phase {
-            Phase::Losing if timeouts >= f64::from(self.backoff) => {
+            Phase::Losing if timeouts >= f64::from(self.backoff) && !flow_fits => {
                 self.rejections.expected /= timeouts;
                 self.starts.expected /= timeouts;
                 self.started_at = now;
@@ -244,7 +246,13 @@ impl Overload {
 
 impl Starts {
     pub(super) fn new(now: Instant) -> Self {
-        Self { since: now, count: 0.0, rate: Rate::new(now) }
+        Self { since: now, count: 0, rate: Rate::new(now) }
+    }
+
+    /// Returns the time in which this number of calls would start. Returns `None` before the first start.
+    pub(super) fn drain_time(&self, now: Instant, calls: usize) -> Option<Duration> {
+        let time_per_call = now.saturating_duration_since(self.since).checked_div(self.count)?;
+        time_per_call.checked_mul(calls as u32)
     }
 
     /// Returns the rate of the starts, with the mean so far or `expected_min` as its expected value. Returns `None` in the first timeout.
@@ -254,7 +262,7 @@ impl Starts {
             return None;
         }
 
-        self.rate.expected = (self.count / timeouts).max(expected_min);
+        self.rate.expected = (f64::from(self.count) / timeouts).max(expected_min);
         Some(&mut self.rate)
     }
 }

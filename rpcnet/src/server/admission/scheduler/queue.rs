@@ -6,11 +6,12 @@
 //! | state | order in a flow | longest wait |
 //! |---|---|---|
 //! | normal | oldest first | until the call can no longer finish |
-//! | the flow has lost a call under an automatic limit, and calls are late or the queue is long | newest first | the same |
-//! | the queue has lost calls for at least one timeout, also of this flow | newest first | at most about one call time |
+//! | the flow has lost a call under an automatic limit, and calls are late | newest first | the same |
+//! | the queue has lost calls for at least one timeout, also of this flow, and is still too long | newest first | at most about one call time |
 //!
 //! A burst or a batch job that fits its deadline therefore loses nothing. A lasting `overload` fails quickly, but only for the flows that
-//! get less than they ask for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015).
+//! get less than they ask for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015). The length of a queue must not
+//! cause that order: a batch job then loses all of its waiting calls in each timeout, and its queue stays long.
 
 use std::{
     cmp::Reverse,
@@ -19,8 +20,8 @@ use std::{
 };
 
 use super::{
-    Call, Gate, Refusal, TOLERANCE, Ticket, half_of, most_of,
-    overload::{Cause, Overload, PERIOD_SHARE, Starts},
+    Call, Gate, Refusal, SAMPLE_CALLS, TOLERANCE, Ticket, half_of,
+    overload::{Cause, Overload, Starts},
 };
 use crate::base::Priority;
 
@@ -40,6 +41,8 @@ pub(super) struct Queue {
     overload: Option<Overload>,
     /// Whether the timers are set for early rejections.
     is_shedding: bool,
+    /// The share of lost calls among the last waiting ones, without early rejections. The average is about as long as the queue.
+    loss_share: f64,
 }
 
 /// The priority of a call, and whether it is a continuation.
@@ -73,6 +76,9 @@ const SAVED_TURNS_MAX: u64 = 32;
 /// The number of idle flows that are kept.
 const IDLE_FLOWS_MAX: usize = 1_024;
 
+/// This part of the timeout is kept for the way back of a rejection.
+const RETURN_DIVISOR: u32 = 100;
+
 impl Queue {
     pub(super) fn new(gate: Gate) -> Self {
         Self { cause: gate.slots().map_or(Cause::Growth, |_| Cause::Slots), ..Self::default() }
@@ -81,6 +87,12 @@ impl Queue {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.waiters.len()
+    }
+
+    /// Returns whether it loses more calls than a batch job does by chance, if that fits its timeout.
+    pub(super) fn loses_many(&self) -> bool {
+        self.overload.as_ref().is_some_and(Overload::is_lasting)
+            || self.loss_share * f64::from(SAMPLE_CALLS) > 1.0
     }
 
     pub(super) fn next_priority(&self) -> Option<Priority> {
@@ -207,7 +219,7 @@ impl Queue {
     /// Records a call for which the queue has no place.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
         self.review_overload(now, call_time);
-        self.handle_loss(now, &Waiter::new(now, *call), call_time);
+        self.handle_loss(now, &Waiter::new(now, *call), call_time, false);
     }
 
     /// Returns whether a call has the short wait now.
@@ -230,17 +242,25 @@ impl Queue {
 
     /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
     ///
-    /// The margin leaves most of the possible wait, unless the durations vary much. With a large one, a batch job keeps losing calls.
+    /// The margin shortens the possible wait, so a batch job can lose calls because of it alone. Unless the durations vary much, it
+    /// shortens the wait by half of the share of lost calls. Losses that have no other cause then halve in each timeout.
     fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration, deviation: Duration) -> bool {
         let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost());
         let wait_max = timeout.unwrap_or_default().saturating_sub(call_time);
-        let margin_min = wait_max.saturating_sub(most_of(wait_max));
-        let margin = (TOLERANCE * deviation).clamp(margin_min, half_of(wait_max)).min(call_time);
+        let margin_max = half_of(wait_max).min(call_time);
+        let margin = half_of(wait_max).mul_f64(self.loss_share).max(TOLERANCE * deviation).min(margin_max);
 
         waiter.expires_at(call_time + margin).is_some_and(|at| at <= now)
     }
 
+    fn update_loss_share(&mut self, is_lost: bool) {
+        let calls = self.len().max(SAMPLE_CALLS as usize) as f64;
+        self.loss_share += (f64::from(is_lost) - self.loss_share) / calls;
+    }
+
     fn take_turn(&mut self, now: Instant, id: FlowId, call_time: Duration) {
+        self.update_loss_share(false);
+
         let Some(flow) = self.flows.get_mut(&id) else { return };
         flow.turn += 1;
         self.turn = self.turn.max(flow.turn);
@@ -286,22 +306,33 @@ impl Queue {
         let Some(waiter) = self.remove(ticket) else { return refusal };
 
         if refusal == Refusal::Expired {
-            self.handle_loss(now, &waiter, call_time);
+            self.handle_loss(now, &waiter, call_time, self.flow_fits(now, &waiter, call_time));
         } else if let Some(overload) = self.overload.as_mut().filter(|_| refusal == Refusal::Shed) {
             overload.handle_rejected_early(now, waiter.waited(now), call_time);
         }
         refusal
     }
 
-    fn handle_loss(&mut self, now: Instant, waiter: &Waiter, call_time: Duration) {
+    /// Returns whether the newest call in the flow of a lost one can still finish, at the rate of the starts since its first loss.
+    fn flow_fits(&self, now: Instant, lost: &Waiter, call_time: Duration) -> bool {
+        let Some(flow) = self.flows.get(&lost.call.flow()) else { return false };
+        let Some((_, newest)) = flow.calls.last() else { return false };
+
+        let wait = flow.since_loss.as_ref().and_then(|starts| starts.drain_time(now, flow.calls.len()));
+        let expires_at = self.waiters[newest].expires_at(call_time);
+        wait.zip(expires_at).is_some_and(|(wait, at)| wait < at.saturating_duration_since(now))
+    }
+
+    fn handle_loss(&mut self, now: Instant, waiter: &Waiter, call_time: Duration, flow_fits: bool) {
         let Some(timeout) = waiter.timeout() else { return };
+        self.update_loss_share(true);
 
         // The losses of an impatient caller do not count for a patient one, once that has waited longer.
         self.overload.take_if(|overload| !overload.applies_to(waiter.waited(now)));
 
         let overload =
             self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.cause));
-        overload.handle_lost(now, call_time);
+        overload.handle_lost(now, call_time, flow_fits);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
             flow.since_loss.get_or_insert_with(|| Starts::new(now));
@@ -368,9 +399,6 @@ impl Waiter {
 
     /// Returns the time from which the call is not expected to finish. Its refusal then still reaches the client.
     fn expires_at(&self, call_time: Duration) -> Option<Instant> {
-        /// This part of the timeout is kept for the way back.
-        const RETURN_DIVISOR: u32 = 100;
-
         let (deadline, timeout) = self.call.deadline.zip(self.timeout())?;
 
         // A caller with a shorter timeout than the usual time expects a cheap call.
@@ -391,7 +419,7 @@ impl Call {
 
     /// Returns the time of a [postponed](Refusal::Postponed) rejection.
     pub(crate) fn rejection_time(&self, arrived_at: Instant) -> Option<Instant> {
-        self.deadline?.checked_sub(self.timeout(arrived_at)?.mul_f64(PERIOD_SHARE))
+        self.deadline?.checked_sub(self.timeout(arrived_at)? / RETURN_DIVISOR)
     }
 
     /// Returns the time that the call had at the start of its first wait.

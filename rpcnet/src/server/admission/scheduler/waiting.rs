@@ -13,9 +13,10 @@ impl Scheduler {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
 
-        // Another worker can have room.
-        let expected_wait = self.wait_in_line(now, method, !call.waited.is_zero());
-        if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) {
+        // Another worker can have room. A call keeps its place in any queue, but would be the last one in a line.
+        let wait_in_line = self.wait_in_line(now, method, !call.waited.is_zero());
+        if wait_in_line.is_some() && call.wait_max == Some(Duration::ZERO) {
+            let expected_wait = wait_in_line.map(|wait| wait.saturating_add(call.waited));
             self.refuse(method, ticket, Refusal::Full { expected_wait });
             return ticket;
         }
@@ -28,6 +29,8 @@ impl Scheduler {
         if let Some(refusal) = self.refusal_at_arrival(now, method, &call) {
             self.refuse(method, ticket, refusal);
         } else {
+            self.end_limits_if_steady(now, method);
+
             let call_time = self.methods[method].call_time();
             self.methods[method].queue.push(now, ticket, call, call_time);
 
@@ -61,6 +64,13 @@ impl Scheduler {
             self.start_waiting(now);
             self.refuse_due(now, index);
             next = self.waiting.range(index + 1..).next().copied();
+        }
+    }
+
+    /// Applies rule 9 of the limit. The limits of other methods end too, because the line of this one would starve them at a shared pool.
+    fn end_limits_if_steady(&mut self, now: Instant, index: usize) {
+        if self.methods[index].review_queue(now) {
+            self.methods.iter_mut().for_each(|method| method.end_needless_limit(now));
         }
     }
 
@@ -148,9 +158,8 @@ impl Scheduler {
         };
 
         let method = &mut self.methods[index];
-        let prefers_newest = method.prefers_newest(self.ceilings.queued_max);
         let Some((ticket, result)) =
-            method.queue.pop(now, method.call_time(), method.deviation(), prefers_newest)
+            method.queue.pop(now, method.call_time(), method.deviation(), method.prefers_newest())
         else {
             return false;
         };

@@ -25,6 +25,11 @@ pub(in super::super) enum Ordinary {
     JobInStall,
     /// The same job at slots, while 400 of its calls take ten times as long.
     SlowJobAtSlots,
+    /// Two workers with a pool of 2 get a job that needs 88 % of its timeout of 4 s, beside another method. For 4 s, its calls take 1.5
+    /// times as long.
+    JobAfterSlowdown,
+    /// A job of 1500 calls of 8 ms at a time, with a timeout of 4 s, meets a surge of another caller.
+    WideJobAfterSurge,
     /// A job of 240 calls at a time starts at most 48 per second. Another caller overloads the worker for 70 s. Losses count from two
     /// timeouts after that.
     PacedJobAfterOverload,
@@ -47,12 +52,14 @@ pub(in super::super) enum Ordinary {
 }
 
 impl Ordinary {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::JobBesideLoad,
         Self::WideJob,
         Self::TwoJobs,
         Self::JobInStall,
         Self::SlowJobAtSlots,
+        Self::JobAfterSlowdown,
+        Self::WideJobAfterSurge,
         Self::PacedJobAfterOverload,
         Self::BurstAtSlots,
         Self::HotLock,
@@ -87,7 +94,7 @@ impl Ordinary {
         let off = run(System { limit: Limit::Off, ..self.system() });
         let further_losses = (Goal::FurtherLosses, (losses(&results) - losses(&off)).max(0.0));
         match self {
-            Self::Bursts | Self::SlowJobAtSlots => {
+            Self::Bursts | Self::SlowJobAtSlots | Self::JobAfterSlowdown | Self::WideJobAfterSurge => {
                 vec![(Goal::LossRatio, losses(&results) / losses(&off).max(1.0))]
             }
             Self::HotLock | Self::ColdCache | Self::Surge => {
@@ -105,6 +112,14 @@ impl Ordinary {
             Self::TwoJobs => System { widths: [Some(260), Some(20)], ..ONE_POOL },
             Self::JobInStall => System { stall: (40.0, 75.0), ..with_job },
             Self::SlowJobAtSlots => System { limit: Limit::Slots(4), ..with_job },
+            Self::JobAfterSlowdown => System {
+                workers: 2,
+                bottleneck: Bottleneck::Pool(2),
+                timeout: 4.0,
+                widths: [None, Some(130)],
+                ..ONE_POOL
+            },
+            Self::WideJobAfterSurge => System { timeout: 4.0, widths: [None, Some(1_500)], ..ONE_POOL },
             Self::PacedJobAfterOverload => System { widths: [None, Some(240)], ..ONE_POOL },
             Self::BurstAtSlots => System { limit: Limit::Slots(4), timeout: 120.0, ..ONE_POOL },
             Self::HotLock => System { bottleneck: Bottleneck::Pool(1), ..ONE_POOL },
@@ -127,6 +142,12 @@ impl Ordinary {
                 at_once(rng, 1_000, 0.1),
             ]
             .concat(),
+            Self::JobAfterSlowdown => {
+                [at_once(rng, 4_000, 0.1), steady(rng, CHANGE_AT..140.0, 3.0, 0.1)].concat()
+            }
+            Self::WideJobAfterSurge => {
+                [at_once(rng, 30_000, 0.008), steady(rng, 40.0..50.0, 250.0, 0.008)].concat()
+            }
             Self::PacedJobAfterOverload => {
                 let job =
                     steady(rng, 0.0..200.0, 48.0, 0.1).into_iter().map(|call| Call { caller: 1, ..call });
@@ -152,6 +173,10 @@ impl Ordinary {
         let has_changed = call.at >= CHANGE_AT;
         match self {
             Self::SlowJobAtSlots if (1_000..1_400).contains(&number) => call.work *= 10.0,
+            Self::JobAfterSlowdown => {
+                let slowdown = if (600..700).contains(&number) { 1.5 } else { 1.0 };
+                *call = Call { work: slowdown * (0.08 + 0.04 * rng.f64()), method: call.caller, ..*call };
+            }
             Self::HotLock => call.needs_bottleneck = rng.f64() < 0.22,
             Self::ColdCache if rng.f64() > if has_changed { 0.5 } else { 0.05 } => {
                 *call = Call { work: 0.002, needs_bottleneck: false, ..*call };

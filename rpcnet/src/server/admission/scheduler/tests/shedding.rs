@@ -111,6 +111,20 @@ fn a_burst_causes_no_early_rejections() {
 }
 
 #[test]
+fn the_losses_that_follow_the_end_of_a_surge_start_no_early_rejections() {
+    let mut server = Server::new();
+    for step in 0..1_000 {
+        // Four times the capacity for a little more than one timeout, and then nearly all of it.
+        let calls = if step < 280 { 4 } else { usize::from(step % 10 < 8) };
+        (0..calls).for_each(|_| server.call(0));
+        server.step();
+    }
+
+    assert!(server.refusals.len() > 500);
+    assert!(server.refusals.values().all(|refusal| *refusal == Refusal::Expired));
+}
+
+#[test]
 fn a_wide_batch_job_ends_the_early_rejections_at_once() {
     let mut server = Server::shedding();
     server.run_job(50, 10);
@@ -136,7 +150,7 @@ fn early_rejections_start_later_after_timeouts_and_at_slots_with_few_call_times_
 
         (1..20).find(|_| {
             now += steps * Server::STEP;
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
             overload.is_shedding()
         })
     };
@@ -152,7 +166,7 @@ fn a_batch_job_with_a_short_timeout_ends_the_early_rejections_that_triple_its_lo
         let mut now = Instant::now();
         let mut overload = Overload::new(now, timeout, Server::STEP, Cause::Slots);
         while !overload.is_shedding() {
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
             now += Server::STEP;
         }
 
@@ -261,7 +275,7 @@ fn a_flow_ends_an_overload_only_if_it_gets_most_of_the_starts() {
 
         (0..3_000).any(|step| {
             now += Server::STEP;
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
 
             let is_own = step % 10 < if step < 1_000 { 1 } else { tenths };
             overload.handle_started(now, Server::STEP, is_own.then_some(&mut flow))
@@ -280,7 +294,7 @@ fn calls_that_start_together_are_no_recovery() {
     for _ in 0..100 {
         now += call_time;
         assert!((0..64).all(|_| !overload.handle_started(now, call_time, Some(&mut flow))));
-        overload.handle_lost(now, call_time);
+        overload.handle_lost(now, call_time, false);
     }
     assert!(overload.is_shedding());
 }
@@ -378,7 +392,7 @@ fn the_expected_wait_includes_the_line_from_before_the_limit() {
     assert!((0.5..2.0).contains(&ratio), "{ratio} of the wait behind {} calls", line.len());
 }
 
-/// Returns the wait in line of a new call, and of one from a full worker, in steps.
+/// Returns the wait in line of a new call, and of one that has waited for 100 steps at a full worker, in steps.
 ///
 /// After calls that run alone, each round starts calls at once, and the first ones return: `at_once` of them per step.
 fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
@@ -401,14 +415,37 @@ fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
         }
     }
 
-    let steps = |wait: Duration| wait.as_millis() / Server::STEP.as_millis();
-    [false, true].map(|has_waited| scheduler.wait_in_line(now, 0, has_waited).map(steps))
+    [Duration::ZERO, 100 * Server::STEP].map(|waited| {
+        let deadline = Some(now + 400 * Server::STEP);
+        let wait_max = Some(Duration::ZERO);
+        let call = Call {
+            priority: Priority::Normal,
+            is_continuation: false,
+            caller: 0,
+            deadline,
+            wait_max,
+            waited,
+        };
+
+        scheduler.enqueue(now, 0, call);
+        match scheduler.poll_output().unwrap() {
+            (_, Err(Refusal::Full { expected_wait })) => {
+                Some(expected_wait.unwrap().as_millis() / Server::STEP.as_millis())
+            }
+            (_, result) => {
+                let run = result.unwrap();
+                scheduler.handle_ended(now, run);
+                scheduler.handle_released(now, run, Ending::Unused);
+                None
+            }
+        }
+    })
 }
 
 #[test]
-fn a_call_from_a_full_worker_gets_the_wait_of_a_line_that_is_not_proven() {
-    assert_eq!(waits_after(&[(40, 0)], 1), [None, Some(37)]);
-    assert_eq!(waits_after(&[(500, 8)], 1), [None, Some(489)]);
+fn a_call_from_a_full_worker_gets_the_wait_of_an_unproven_line_and_the_wait_that_it_would_lose() {
+    assert_eq!(waits_after(&[(40, 0)], 1), [None, Some(137)]);
+    assert_eq!(waits_after(&[(500, 8)], 1), [None, Some(589)]);
 }
 
 #[test]
@@ -429,7 +466,7 @@ fn short_calls_are_still_shed_with_the_excess_of_other_workers_but_not_for_a_bat
         let mut overload = Overload::new(now, timeout, Server::STEP, Cause::Slots);
         for _ in 0..1_000 {
             now += Server::STEP;
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
         }
 
         (0..1_000).any(|_| {
