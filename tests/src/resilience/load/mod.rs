@@ -49,15 +49,18 @@ const CASES: [Case; 14] = [
     Case::RareLongCalls,
 ];
 
-/// The goals that basic cells miss, because rule 18 of ARCHITECTURE.md permits no limit before a line loses calls.
+/// The goals that basic cells with this case and call time miss, because rule 18 of ARCHITECTURE.md outranks them.
 ///
-/// Until that line has drained, its work is partly lost, and it has calls of all callers. At ten times the capacity, it also fills the
-/// connections. The workers then probably see too few losses, and take their early rejections for those of a batch job.
-const KNOWN_MISSES: [(Case, Goal); 4] = [
-    (Case::Overload(1.2), Goal::UsefulWork),
-    (Case::Flood, Goal::Protected),
-    (Case::Overload(10.0), Goal::Median),
-    (Case::Overload(10.0), Goal::Recovery),
+/// That rule permits no limit before a line loses calls. Until that line has drained, its work is partly lost, and it has calls of all
+/// callers. It also keeps a long queue in its order. Such a queue fills the connections at ten times the capacity, or with calls of 2 ms.
+/// Most calls are then lost in their client, and the workers do not see the overload.
+const KNOWN_MISSES: [(Case, u64, Goal); 6] = [
+    (Case::Overload(1.2), 50, Goal::UsefulWork),
+    (Case::Flood, 50, Goal::Protected),
+    (Case::Overload(10.0), 50, Goal::Median),
+    (Case::Overload(10.0), 50, Goal::Recovery),
+    (Case::Overload(2.0), 2, Goal::Median),
+    (Case::Overload(2.0), 2, Goal::Recovery),
 ];
 
 /// A line of the committed values.
@@ -152,8 +155,7 @@ fn goal_metric(goal: Goal, results: &[(AnyCell, Measurements)]) -> Metric {
     let definition = goal.definition();
     let mut description = format!("{} (met in {met} of {} cells)", definition.description, values.len());
 
-    let is_known_miss =
-        |cell: &AnyCell| matches!(cell, AnyCell::Case(cell) if KNOWN_MISSES.contains(&(cell.case, goal)));
+    let is_known_miss = |cell: &AnyCell| matches!(cell, AnyCell::Case(cell) if KNOWN_MISSES.contains(&(cell.case, cell.call_time, goal)));
     let basic = values.iter().filter(|(cell, _)| goal.is_rule() || is_basic(cell));
     let (missed, required): (Vec<_>, Vec<_>) = basic.copied().partition(|(cell, _)| is_known_miss(cell));
 
