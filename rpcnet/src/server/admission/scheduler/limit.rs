@@ -10,8 +10,6 @@
 //! 6. The limit ends if its target or its calls take more than half of the timeout.
 //! 7. It ends if no call returns for too long, because handlers can wait for further calls.
 //! 8. It ends when no call has reached it for two timeouts.
-//! 9. It also ends when its queue has kept its length for eight timeouts, and has lost few calls. That is the queue of a batch job, which
-//!    fits its timeout more easily in one line with all other calls.
 
 use std::time::{Duration, Instant};
 
@@ -40,9 +38,6 @@ pub(super) struct Limit {
     /// When the limit ends, unless a call returns before.
     pub(super) stalls_at: Instant,
     reached_at: Instant,
-    /// The length of the queue at its last clear change, and the time of that.
-    steady_len: usize,
-    steady_since: Instant,
 }
 
 /// With two calls, one can run while the other is on its way.
@@ -63,9 +58,6 @@ const FLOOR_SLOWDOWN: u32 = 3;
 
 /// The timeouts that a line can need to drain, in the rules 7 and 8. Other workers at the same database can start their limits later.
 const DRAIN_TIMEOUTS: u32 = 2;
-
-/// The timeouts in rule 9. In this time, the queue of a slight overload grows clearly, or starts to reject calls early.
-const STEADY_TIMEOUTS: u32 = 8;
 
 impl Limit {
     /// `last` is the last call that has passed the line. A new method has no `target` yet.
@@ -97,8 +89,6 @@ impl Limit {
             calls_at_floor: Vec::new(),
             stalls_at: now + DRAIN_TIMEOUTS * timeout,
             reached_at: now,
-            steady_len: 0,
-            steady_since: now,
         }
     }
 
@@ -130,25 +120,6 @@ impl Limit {
     /// Records a call that could not start at once.
     pub(super) fn handle_reached(&mut self, now: Instant) {
         self.reached_at = now;
-    }
-
-    /// Records the length of the queue, and returns whether rule 9 applies. `len` is `None` while the queue loses many calls.
-    pub(super) fn handle_queue_len(&mut self, now: Instant, len: Option<usize>) -> bool {
-        // The queue of a slight overload grows slowly, so a smaller change counts upwards.
-        let is_steady = |len: usize| {
-            len as f64 <= CLEAR_RATIO * self.steady_len as f64 && TOLERANCE as usize * len > self.steady_len
-        };
-
-        if !len.is_some_and(is_steady) {
-            self.steady_len = len.unwrap_or(self.steady_len);
-            self.steady_since = now;
-        }
-        now > self.steady_since + STEADY_TIMEOUTS * self.timeout && self.can_be_needless(now)
-    }
-
-    /// A new limit has not lost calls yet, and a line of handlers that compute would block the runtime.
-    pub(super) fn can_be_needless(&self, now: Instant) -> bool {
-        !self.computes && now > self.started_at + DRAIN_TIMEOUTS * self.timeout
     }
 
     /// Records a call that has started at once. The time for which the method was idle does not count towards a stall.

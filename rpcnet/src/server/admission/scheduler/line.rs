@@ -101,12 +101,6 @@ impl Line {
         self.delay.is_some_and(|delay| now < delay.ends_at)
     }
 
-    /// Records that calls wait in a line. This counts until `ends_at`.
-    #[inline]
-    pub(super) fn handle_proven(&mut self, ends_at: Instant, seconds_per_call: f64) {
-        self.delay = Some(Delay { ends_at, seconds_per_call });
-    }
-
     /// Returns by how much a call would be late behind `running` others, if a line is proven.
     #[inline]
     pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
@@ -232,7 +226,7 @@ impl Line {
             self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
 
             if is_line && seconds > target.as_secs_f64() {
-                self.handle_proven(now + call.timeout, seconds_per_call);
+                self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
             }
         }
 

@@ -111,24 +111,6 @@ impl Method {
         }
     }
 
-    /// Records the length of the queue, and returns whether it has been steady for long enough to end the limit.
-    pub(super) fn review_queue(&mut self, now: Instant) -> bool {
-        let len = (!self.queue.loses_many()).then_some(self.queue.len());
-        self.limit.as_mut().is_some_and(|limit| limit.handle_queue_len(now, len))
-    }
-
-    /// Lets the queue join the line in the handlers, unless the method is known or likely to need its limit.
-    pub(super) fn end_needless_limit(&mut self, now: Instant) {
-        let call_time = self.call_time();
-        let Some(limit) = self.limit.take_if(|limit| !self.queue.loses_many() && limit.can_be_needless(now))
-        else {
-            return;
-        };
-
-        // The other workers can still have their limits. Without a reported wait, this one would get all of their new calls.
-        self.line.handle_proven(now + limit.timeout, call_time.as_secs_f64() / limit.value() as f64);
-    }
-
     /// Returns the limit, unless it has become unused since the last call.
     #[inline]
     pub(super) fn limit_at(&self, now: Instant) -> Option<&Limit> {

@@ -89,12 +89,6 @@ impl Queue {
         self.waiters.len()
     }
 
-    /// Returns whether it loses more calls than a batch job does by chance, if that fits its timeout.
-    pub(super) fn loses_many(&self) -> bool {
-        self.overload.as_ref().is_some_and(Overload::is_lasting)
-            || self.loss_share * f64::from(SAMPLE_CALLS) > 1.0
-    }
-
     pub(super) fn next_priority(&self) -> Option<Priority> {
         self.order.first_key_value().map(|(_, ((priority, _), _))| *priority)
     }

@@ -29,8 +29,6 @@ impl Scheduler {
         if let Some(refusal) = self.refusal_at_arrival(now, method, &call) {
             self.refuse(method, ticket, refusal);
         } else {
-            self.end_limits_if_steady(now, method);
-
             let call_time = self.methods[method].call_time();
             self.methods[method].queue.push(now, ticket, call, call_time);
 
@@ -64,13 +62,6 @@ impl Scheduler {
             self.start_waiting(now);
             self.refuse_due(now, index);
             next = self.waiting.range(index + 1..).next().copied();
-        }
-    }
-
-    /// Applies rule 9 of the limit. The limits of other methods end too, because the line of this one would starve them at a shared pool.
-    fn end_limits_if_steady(&mut self, now: Instant, index: usize) {
-        if self.methods[index].review_queue(now) {
-            self.methods.iter_mut().for_each(|method| method.end_needless_limit(now));
         }
     }
 

@@ -142,37 +142,6 @@ fn regular_bursts_beyond_the_capacity_get_a_limit_if_their_work_outlasts_their_c
     assert!(served > 7_600, "{served} of 8000");
 }
 
-/// Returns calls of 10 ms at equal distances, for consecutive phases. Each phase has a rate and a number of seconds.
-fn even_calls(method: usize, phases: &[(u32, u32)]) -> Vec<Job> {
-    let rates = phases.iter().flat_map(|&(rate, seconds)| (0..seconds).map(move |_| rate));
-    let times = (0..).zip(rates).flat_map(|(second, rate)| {
-        (0..rate).map(move |number| f64::from(second) + f64::from(number) / f64::from(rate))
-    });
-    times.map(|at| Job { method, ..Job::new(at, 0.01, 10.0) }).collect()
-}
-
-#[test]
-fn a_limit_ends_if_its_queue_is_steady_but_not_if_it_grows() {
-    let last_wait_at = |rate| {
-        let jobs = simulate(&[1], even_calls(0, &[(50, 5), (200, 11), (50, 14), (rate, 100)]));
-        jobs.iter().filter(|job| job.waited > 0.0).map(|job| job.at).fold(0.0, f64::max)
-    };
-
-    let [steady, growing] = [100, 106].map(last_wait_at);
-    assert!((100.0..115.0).contains(&steady) && growing > 129.0, "{steady} and {growing}");
-}
-
-#[test]
-fn the_end_of_a_steady_limit_does_not_starve_another_method_on_its_pool() {
-    let heavy = even_calls(0, &[(35, 5), (140, 11), (35, 14), (70, 120)]);
-    let light = even_calls(1, &[(15, 5), (60, 11), (30, 134)]);
-    let jobs = simulate(&[1], [heavy, light].concat());
-
-    let has_waited = |method| jobs.iter().any(|job| job.method == method && job.waited > 0.0);
-    assert!(has_waited(0) && has_waited(1));
-    assert!(jobs.iter().filter(|job| job.at > 120.0).all(|job| job.latency.is_some() && job.waited == 0.0));
-}
-
 #[test]
 fn a_slight_overload_stays_useful() {
     let shares = [1.05, 1.1].map(|load| {
