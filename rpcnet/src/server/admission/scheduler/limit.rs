@@ -20,14 +20,14 @@ pub(super) struct Limit {
     pub(super) started_at: Instant,
     /// When the first call that has started under the limit returned. Until then, the pool can do the work of calls that have timed out.
     drained_at: Option<Instant>,
-    pub(super) timeout: Duration,
+    timeout: Duration,
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
     pub(super) computes: bool,
     /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
     is_crowded: bool,
     /// The moving average of the returned calls per second.
-    throughput: f64,
+    pub(super) throughput: f64,
     measured_at: Instant,
     /// By Little's law, the size of the pool. It stays the same if calls get slower, or if other workers displace them.
     floor: usize,

@@ -8,7 +8,7 @@ use super::{
     limit::Limit,
     line::Line,
     overload::Cause,
-    queue::Queue,
+    queue::{Pace, Queue},
 };
 
 #[derive(Debug)]
@@ -70,16 +70,12 @@ impl Method {
         if limit.computes { longest } else { mean.clamp(limit.target, longest) }
     }
 
-    pub(super) fn deviation(&self) -> Duration {
-        Duration::from_secs_f64(self.deviation_seconds)
-    }
-
-    /// Returns whether a flow that loses calls under its limit starts the newest one first. Otherwise that order only harms a burst.
-    ///
-    /// While calls are late, the oldest one would time out.
-    pub(super) fn prefers_newest(&self) -> bool {
-        let Some(limit) = &self.limit else { return false };
-        self.call_time() >= TOLERANCE * limit.target || !self.has_call_time()
+    pub(super) fn pace(&self) -> Pace {
+        Pace {
+            call_time: self.call_time(),
+            deviation: Duration::from_secs_f64(self.deviation_seconds),
+            throughput: self.limit.as_ref().map(|limit| limit.throughput),
+        }
     }
 
     /// Returns whether enough calls have ended to rely on their mean duration.

@@ -39,6 +39,8 @@ pub(super) struct Overload {
 pub(super) struct Starts {
     since: Instant,
     count: u32,
+    /// The lowest mean of the starts per timeout. The current mean would follow a rise, and hide it.
+    lowest_mean: f64,
     rate: Rate,
 }
 
@@ -116,7 +118,7 @@ impl Overload {
         timeout / TOLERANCE <= self.timeout
     }
 
-    pub(super) fn is_lasting(&self) -> bool {
+    fn is_lasting(&self) -> bool {
         self.phase != Phase::Losing
     }
 
@@ -246,7 +248,7 @@ impl Overload {
 
 impl Starts {
     pub(super) fn new(now: Instant) -> Self {
-        Self { since: now, count: 0, rate: Rate::new(now) }
+        Self { since: now, count: 0, lowest_mean: f64::INFINITY, rate: Rate::new(now) }
     }
 
     /// Returns the time in which this number of calls would start. Returns `None` before the first start.
@@ -255,14 +257,15 @@ impl Starts {
         time_per_call.checked_mul(calls as u32)
     }
 
-    /// Returns the rate of the starts, with the mean so far or `expected_min` as its expected value. Returns `None` in the first timeout.
+    /// Returns the rate of the starts, with the lowest mean or `expected_min` as its expected value. Returns `None` in the first timeout.
     fn rate(&mut self, now: Instant, timeout: Duration, expected_min: f64) -> Option<&mut Rate> {
         let timeouts = now.saturating_duration_since(self.since).div_duration_f64(timeout);
         if timeouts < 1.0 {
             return None;
         }
 
-        self.rate.expected = (f64::from(self.count) / timeouts).max(expected_min);
+        self.lowest_mean = self.lowest_mean.min(f64::from(self.count) / timeouts);
+        self.rate.expected = self.lowest_mean.max(expected_min);
         Some(&mut self.rate)
     }
 }

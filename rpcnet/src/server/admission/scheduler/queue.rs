@@ -6,12 +6,13 @@
 //! | state | order in a flow | longest wait |
 //! |---|---|---|
 //! | normal | oldest first | until the call can no longer finish |
-//! | the flow has lost a call under an automatic limit, and calls are late | newest first | the same |
+//! | the flow has lost a call, unless it fits the throughput of an automatic limit | oldest first | shorter by a margin |
+//! | the flow has lost a call, has twice as many calls as fit, and gets further ones | newest first | shorter by a margin |
 //! | the queue has lost calls for at least one timeout, also of this flow, and is still too long | newest first | at most about one call time |
 //!
-//! A burst or a batch job that fits its deadline therefore loses nothing. A lasting `overload` fails quickly, but only for the flows that
-//! get less than they ask for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015). The length of a queue must not
-//! cause that order: a batch job then loses all of its waiting calls in each timeout, and its queue stays long.
+//! A flow that has lost no call has its whole wait. A lasting `overload` fails quickly, but only for the flows that get less than they ask
+//! for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015). That order and the margin themselves lose calls of a batch
+//! job. They therefore depend on the throughput, and end when the job fits again.
 
 use std::{
     cmp::Reverse,
@@ -43,6 +44,15 @@ pub(super) struct Queue {
     is_shedding: bool,
     /// The share of lost calls among the last waiting ones, without early rejections. The average is about as long as the queue.
     loss_share: f64,
+}
+
+/// The measurements of a method that decide which call starts.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    pub(super) call_time: Duration,
+    pub(super) deviation: Duration,
+    /// The returned calls per second. Only an automatic limit measures them.
+    pub(super) throughput: Option<f64>,
 }
 
 /// The priority of a call, and whether it is a continuation.
@@ -143,17 +153,28 @@ impl Queue {
     }
 
     /// Removes the call whose turn it is. It starts, unless it can no longer finish.
-    pub(super) fn pop(
-        &mut self,
-        now: Instant,
-        call_time: Duration,
-        deviation: Duration,
-        prefers_newest: bool,
-    ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
+    pub(super) fn pop(&mut self, now: Instant, pace: Pace) -> Option<(Ticket, Result<Waiter, Refusal>)> {
+        let call_time = pace.call_time;
         self.review_overload(now, call_time);
 
-        let (next, newest) = self.next_and_newest(prefers_newest)?;
-        let is_tight = |ticket| self.is_tight(now, &self.waiters[&ticket], call_time, deviation);
+        let id = *self.order.first_key_value()?.1;
+        let flow = &self.flows[&id];
+        let (&(_, oldest), &(newest_since, newest)) = flow.calls.first().zip(flow.calls.last())?;
+
+        let ratio = self.backlog_ratio(now, id, pace);
+        let is_behind = flow.has_lost() && ratio.is_none_or(|ratio| ratio >= 1.0);
+
+        // After the end of a surge, the newest calls must stay. They can still start when the others have expired.
+        let has_arrivals = now.saturating_duration_since(newest_since) < call_time;
+        let is_flooded =
+            is_behind && has_arrivals && ratio.is_some_and(|ratio| ratio >= f64::from(TOLERANCE));
+        let next = if is_flooded || self.is_shed(&self.waiters[&newest]) { newest } else { oldest };
+
+        let is_tight = |ticket| {
+            let waiter = &self.waiters[&ticket];
+            let margin = if is_behind { self.margin(waiter, pace) } else { Duration::ZERO };
+            waiter.expires_at(call_time + margin).is_some_and(|at| at <= now)
+        };
 
         // At the end of a burst, no call with more time could use the place.
         let (ticket, is_too_late) = if self.order.len() == 1 && is_tight(newest) && is_tight(next) {
@@ -165,7 +186,7 @@ impl Queue {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
         }
 
-        self.take_turn(now, self.waiters[&ticket].call.flow(), call_time);
+        self.take_turn(now, id, call_time);
         Some((ticket, Ok(self.remove(ticket)?)))
     }
 
@@ -223,28 +244,33 @@ impl Queue {
             && self.flows.get(&waiter.call.flow()).is_some_and(Flow::has_lost)
     }
 
-    fn next_and_newest(&self, prefers_newest: bool) -> Option<(Ticket, Ticket)> {
-        let flow = &self.flows[self.order.first_key_value()?.1];
-        let (_, oldest) = flow.calls.first()?;
-        let (_, newest) = flow.calls.last()?;
+    /// Returns the time that the next flow needs at the current throughput, as a multiple of the time that its newest call can wait.
+    fn backlog_ratio(&self, now: Instant, id: FlowId, pace: Pace) -> Option<f64> {
+        let flow = &self.flows[&id];
+        let calls_max = pace.throughput? * self.wait_left(now, flow, pace.call_time)?.as_secs_f64();
 
-        let is_new_overload = self.overload.as_ref().is_some_and(|overload| !overload.is_lasting());
-        let is_newest_first =
-            flow.has_lost() && prefers_newest && is_new_overload || self.is_shed(&self.waiters[newest]);
-        Some((if is_newest_first { *newest } else { *oldest }, *newest))
+        // Lower priorities take no turns. If any of them wait, only the calls of the flow itself are certain to come first.
+        let outranks_others = self.order.values().next_back().is_some_and(|(last, _)| *last < id.0);
+        let flows = if outranks_others { 1 } else { self.order.len() };
+
+        Some(self.len().min(flow.calls.len() * flows) as f64 / calls_max)
     }
 
-    /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
+    /// Returns how much longer the newest call of a flow can wait.
+    fn wait_left(&self, now: Instant, flow: &Flow, call_time: Duration) -> Option<Duration> {
+        let (_, newest) = flow.calls.last()?;
+        Some(self.waiters[newest].expires_at(call_time)?.saturating_duration_since(now))
+    }
+
+    /// A flow that is behind starts each call at the last moment. With only the mean time left, half of them would time out.
     ///
     /// The margin shortens the possible wait, so a batch job can lose calls because of it alone. Unless the durations vary much, it
     /// shortens the wait by half of the share of lost calls. Losses that have no other cause then halve in each timeout.
-    fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration, deviation: Duration) -> bool {
-        let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost());
-        let wait_max = timeout.unwrap_or_default().saturating_sub(call_time);
-        let margin_max = half_of(wait_max).min(call_time);
-        let margin = half_of(wait_max).mul_f64(self.loss_share).max(TOLERANCE * deviation).min(margin_max);
+    fn margin(&self, waiter: &Waiter, pace: Pace) -> Duration {
+        let wait_max = waiter.timeout().unwrap_or_default().saturating_sub(pace.call_time);
+        let margin_max = half_of(wait_max).min(pace.call_time);
 
-        waiter.expires_at(call_time + margin).is_some_and(|at| at <= now)
+        half_of(wait_max).mul_f64(self.loss_share).max(TOLERANCE * pace.deviation).min(margin_max)
     }
 
     fn update_loss_share(&mut self, is_lost: bool) {
@@ -310,11 +336,9 @@ impl Queue {
     /// Returns whether the newest call in the flow of a lost one can still finish, at the rate of the starts since its first loss.
     fn flow_fits(&self, now: Instant, lost: &Waiter, call_time: Duration) -> bool {
         let Some(flow) = self.flows.get(&lost.call.flow()) else { return false };
-        let Some((_, newest)) = flow.calls.last() else { return false };
 
         let wait = flow.since_loss.as_ref().and_then(|starts| starts.drain_time(now, flow.calls.len()));
-        let expires_at = self.waiters[newest].expires_at(call_time);
-        wait.zip(expires_at).is_some_and(|(wait, at)| wait < at.saturating_duration_since(now))
+        wait.zip(self.wait_left(now, flow, call_time)).is_some_and(|(wait, left)| wait < left)
     }
 
     fn handle_loss(&mut self, now: Instant, waiter: &Waiter, call_time: Duration, flow_fits: bool) {

@@ -149,11 +149,7 @@ impl Scheduler {
         };
 
         let method = &mut self.methods[index];
-        let Some((ticket, result)) =
-            method.queue.pop(now, method.call_time(), method.deviation(), method.prefers_newest())
-        else {
-            return false;
-        };
+        let Some((ticket, result)) = method.queue.pop(now, method.pace()) else { return false };
         match result {
             Ok(waiter) => {
                 method.served_at = Some(now);

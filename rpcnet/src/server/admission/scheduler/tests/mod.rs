@@ -112,7 +112,7 @@ fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start()
     let mut useful = Vec::new();
 
     for (call_time, timeout, pool) in [(15.0, 60.0, 4), (2.0, 10.0, 4), (1.0, 10.0, 1)] {
-        for (seed, factor) in (0..12).zip([1.2, 2.0, 4.0].into_iter().cycle()) {
+        for (seed, factor) in (0..60).zip([1.2, 2.0, 4.0].into_iter().cycle()) {
             let (rng, capacity) = (&mut Rng::with_seed(seed), pool as f64 / call_time);
             let end = 1_200.0 / capacity;
             let times = arrivals(rng, &[(factor * capacity, end)]);
@@ -123,7 +123,7 @@ fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start()
     }
 
     let below = |bound| useful.iter().filter(|share| **share < bound).count();
-    assert!(below(0.7) <= 1 && below(0.85) <= 10, "{useful:.2?}");
+    assert!(below(0.7) <= 5 && below(0.85) <= 50, "{useful:.2?}");
 }
 
 #[test]

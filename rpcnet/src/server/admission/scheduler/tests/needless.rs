@@ -8,9 +8,13 @@ use std::{
 use fastrand::Rng;
 
 use super::{
-    super::{Ending, Gate, Refusal, Run, Scheduler},
+    super::{
+        Call, Ending, Gate, Refusal, Run, Scheduler,
+        queue::{Pace, Queue},
+    },
     model::{DEFAULTS, Job, arrivals, gamma, simulate},
 };
+use crate::base::Priority;
 
 const STEP: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -140,6 +144,34 @@ fn regular_bursts_beyond_the_capacity_get_a_limit_if_their_work_outlasts_their_c
 
     let served = jobs.iter().filter(|job| job.at >= 80.0 && job.latency.is_some()).count();
     assert!(served > 7_600, "{served} of 8000");
+}
+
+#[test]
+fn a_flow_that_has_lost_a_call_keeps_its_order_and_its_whole_wait_if_it_fits_the_throughput() {
+    let first_decision = |throughput| {
+        let (mut queue, mut now) = (Queue::new(Gate::Automatic), Instant::now());
+        let call_time = 10 * STEP;
+
+        for ticket in 0..90 {
+            let call = Call {
+                priority: Priority::Normal,
+                is_continuation: false,
+                caller: 0,
+                deadline: Some(now + TIMEOUT),
+                wait_max: None,
+                waited: Duration::ZERO,
+            };
+            queue.push(now, ticket, call, call_time);
+            now += STEP;
+        }
+        assert_eq!(queue.pop_due(now, call_time, Refusal::QueueFull), Some((0, Refusal::Expired)));
+
+        let pace = Pace { call_time, deviation: STEP, throughput: Some(throughput) };
+        queue.pop(now, pace).map(|(ticket, result)| (ticket, result.is_ok()))
+    };
+
+    // The queue needs 100 calls per second.
+    assert_eq!([110.0, 90.0, 45.0].map(first_decision), [(1, true), (1, false), (89, true)].map(Some));
 }
 
 #[test]

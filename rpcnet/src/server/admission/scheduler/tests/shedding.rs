@@ -285,6 +285,22 @@ fn a_flow_ends_an_overload_only_if_it_gets_most_of_the_starts() {
 }
 
 #[test]
+fn a_flow_that_takes_over_the_starts_soon_after_its_first_loss_ends_the_overload() {
+    let mut now = Instant::now();
+    let mut overload = Overload::new(now, 40 * Server::STEP, Server::STEP, Cause::Growth);
+    let mut flow = Starts::new(now);
+
+    let has_ended = (0..200).any(|step| {
+        now += Server::STEP;
+        overload.handle_lost(now, Server::STEP, false);
+
+        let is_own = step % 2 == 0 || step > 50;
+        overload.handle_started(now, Server::STEP, is_own.then_some(&mut flow))
+    });
+    assert!(has_ended);
+}
+
+#[test]
 fn calls_that_start_together_are_no_recovery() {
     let (timeout, call_time) = (Duration::from_secs(10), Duration::from_secs(2));
     let mut now = Instant::now();
