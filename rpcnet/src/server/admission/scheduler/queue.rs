@@ -237,6 +237,19 @@ impl Queue {
         self.handle_loss(now, &Waiter::new(now, *call), call_time, false);
     }
 
+    /// Returns whether the current phase of an overload had begun at this time.
+    #[inline]
+    pub(super) fn was_overloaded(&self, at: Instant) -> bool {
+        self.overload.as_ref().is_some_and(|overload| at >= overload.started_at)
+    }
+
+    /// Records a call that has run without a wait. Clients avoid a queue that sheds, so it can have no other sign of a recovery.
+    pub(super) fn handle_passed(&mut self, now: Instant, call_time: Duration) {
+        if self.overload.as_mut().is_some_and(|overload| overload.handle_started(now, call_time, None)) {
+            self.end_overload();
+        }
+    }
+
     /// Returns whether a call has the short wait now.
     fn is_shed(&self, waiter: &Waiter) -> bool {
         let Some((overload, timeout)) = self.overload.as_ref().zip(waiter.timeout()) else { return false };

@@ -122,8 +122,9 @@ fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start()
         }
     }
 
-    let below = |bound| useful.iter().filter(|share| **share < bound).count();
-    assert!(below(0.7) <= 5 && below(0.85) <= 50, "{useful:.2?}");
+    let mean = useful.iter().sum::<f64>() / useful.len() as f64;
+    let missed = useful.iter().filter(|share| **share < 0.7).count();
+    assert!(mean > 0.89 && missed <= 2, "{useful:.2?}");
 }
 
 #[test]

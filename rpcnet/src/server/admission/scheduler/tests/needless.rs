@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::{
     super::{
-        Call, Ending, Gate, Refusal, Run, Scheduler,
+        Call, Ending, Gate, Refusal, Run, Scheduler, Ticket,
         queue::{Pace, Queue},
     },
     model::{DEFAULTS, Job, arrivals, gamma, simulate},
@@ -17,6 +17,7 @@ use super::{
 use crate::base::Priority;
 
 const STEP: Duration = Duration::from_millis(10);
+const CALL_TIME: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A method whose handlers wait for one connection. A call is dropped at its deadline.
@@ -146,32 +147,52 @@ fn regular_bursts_beyond_the_capacity_get_a_limit_if_their_work_outlasts_their_c
     assert!(served > 7_600, "{served} of 8000");
 }
 
+/// Returns a queue that has just lost the first of 90 calls of one flow, and the time. It needs 100 starts per second for the others.
+fn queue_after_loss() -> (Queue, Instant) {
+    let (mut queue, mut now) = (Queue::new(Gate::Automatic), Instant::now());
+    for ticket in 0..90 {
+        queue.push(now, ticket, call(now, Priority::Normal), CALL_TIME);
+        now += STEP;
+    }
+
+    assert_eq!(queue.pop_due(now, CALL_TIME, Refusal::QueueFull), Some((0, Refusal::Expired)));
+    (queue, now)
+}
+
+fn call(now: Instant, priority: Priority) -> Call {
+    let deadline = Some(now + TIMEOUT);
+    Call { priority, is_continuation: false, caller: 0, deadline, wait_max: None, waited: Duration::ZERO }
+}
+
+/// Returns the call whose turn it is, and whether it starts.
+fn next_decision(queue: &mut Queue, now: Instant, throughput: f64) -> (Ticket, bool) {
+    let pace = Pace { call_time: CALL_TIME, deviation: STEP, throughput: Some(throughput) };
+    let (ticket, result) = queue.pop(now, pace).unwrap();
+    (ticket, result.is_ok())
+}
+
 #[test]
 fn a_flow_that_has_lost_a_call_keeps_its_order_and_its_whole_wait_if_it_fits_the_throughput() {
-    let first_decision = |throughput| {
-        let (mut queue, mut now) = (Queue::new(Gate::Automatic), Instant::now());
-        let call_time = 10 * STEP;
+    let decisions = [110.0, 90.0, 45.0].map(|throughput| {
+        let (mut queue, now) = queue_after_loss();
+        next_decision(&mut queue, now, throughput)
+    });
+    assert_eq!(decisions, [(1, true), (1, false), (89, true)]);
+}
 
-        for ticket in 0..90 {
-            let call = Call {
-                priority: Priority::Normal,
-                is_continuation: false,
-                caller: 0,
-                deadline: Some(now + TIMEOUT),
-                wait_max: None,
-                waited: Duration::ZERO,
-            };
-            queue.push(now, ticket, call, call_time);
-            now += STEP;
-        }
-        assert_eq!(queue.pop_due(now, call_time, Refusal::QueueFull), Some((0, Refusal::Expired)));
+#[test]
+fn waiting_calls_of_a_lower_priority_do_not_make_a_flow_too_long() {
+    let (mut queue, now) = queue_after_loss();
+    (100..400).for_each(|ticket| queue.push(now, ticket, call(now, Priority::Low), CALL_TIME));
 
-        let pace = Pace { call_time, deviation: STEP, throughput: Some(throughput) };
-        queue.pop(now, pace).map(|(ticket, result)| (ticket, result.is_ok()))
-    };
+    assert_eq!(next_decision(&mut queue, now, 110.0), (1, true));
+}
 
-    // The queue needs 100 calls per second.
-    assert_eq!([110.0, 90.0, 45.0].map(first_decision), [(1, true), (1, false), (89, true)].map(Some));
+#[test]
+fn the_oldest_call_is_next_again_when_a_surge_has_ended() {
+    let (mut queue, now) = queue_after_loss();
+
+    assert_eq!(next_decision(&mut queue, now + CALL_TIME, 10.0).0, 1);
 }
 
 #[test]
