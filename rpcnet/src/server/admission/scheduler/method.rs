@@ -120,7 +120,7 @@ impl Method {
         let has_returned = ending != Ending::Dropped;
         self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
-        // At its start, the call could still have had a recorded response.
+        // Such a call counts at its end, because a recorded response also takes a place for a moment, and must not count.
         if self.queue.was_overloaded(run.started_at) && run.has_place && !run.was_queued {
             self.queue.handle_passed(now, self.call_time());
         }

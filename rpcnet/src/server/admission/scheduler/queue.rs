@@ -12,7 +12,7 @@
 //!
 //! A flow that has lost no call has its whole wait. A lasting `overload` fails quickly, but only for the flows that get less than they ask
 //! for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015). That order and the margin themselves lose calls of a batch
-//! job. They therefore depend on the throughput, and end when the job fits again.
+//! job. Under an automatic limit, they therefore end when the job fits the throughput again.
 
 use std::{
     cmp::Reverse,
@@ -159,15 +159,14 @@ impl Queue {
 
         let id = *self.order.first_key_value()?.1;
         let flow = &self.flows[&id];
-        let (&(_, oldest), &(newest_since, newest)) = flow.calls.first().zip(flow.calls.last())?;
+        let (&(_, oldest), &(_, newest)) = flow.calls.first().zip(flow.calls.last())?;
 
-        let ratio = self.backlog_ratio(now, id, pace);
+        let ratio = flow.has_lost().then(|| self.backlog_ratio(now, id, pace)).flatten();
         let is_behind = flow.has_lost() && ratio.is_none_or(|ratio| ratio >= 1.0);
 
         // After the end of a surge, the newest calls must stay. They can still start when the others have expired.
-        let has_arrivals = now.saturating_duration_since(newest_since) < call_time;
-        let is_flooded =
-            is_behind && has_arrivals && ratio.is_some_and(|ratio| ratio >= f64::from(TOLERANCE));
+        let has_arrivals = now.saturating_duration_since(self.waiters[&newest].arrived_at) < call_time;
+        let is_flooded = has_arrivals && ratio.is_some_and(|ratio| ratio >= f64::from(TOLERANCE));
         let next = if is_flooded || self.is_shed(&self.waiters[&newest]) { newest } else { oldest };
 
         let is_tight = |ticket| {
@@ -237,7 +236,7 @@ impl Queue {
         self.handle_loss(now, &Waiter::new(now, *call), call_time, false);
     }
 
-    /// Returns whether the current phase of an overload had begun at this time.
+    /// Returns whether a call from this time belongs to the current losses, or to the current early rejections.
     #[inline]
     pub(super) fn was_overloaded(&self, at: Instant) -> bool {
         self.overload.as_ref().is_some_and(|overload| at >= overload.started_at)
@@ -262,9 +261,9 @@ impl Queue {
         let flow = &self.flows[&id];
         let calls_max = pace.throughput? * self.wait_left(now, flow, pace.call_time)?.as_secs_f64();
 
-        // Lower priorities take no turns. If any of them wait, only the calls of the flow itself are certain to come first.
-        let outranks_others = self.order.values().next_back().is_some_and(|(last, _)| *last < id.0);
-        let flows = if outranks_others { 1 } else { self.order.len() };
+        // Lower priorities take no turns. They are at the end of the order.
+        let lower_flows = self.order.values().rev().take_while(|(precedence, _)| *precedence < id.0).count();
+        let flows = self.order.len() - lower_flows;
 
         Some(self.len().min(flow.calls.len() * flows) as f64 / calls_max)
     }

@@ -189,6 +189,26 @@ fn waiting_calls_of_a_lower_priority_do_not_make_a_flow_too_long() {
 }
 
 #[test]
+fn flows_of_one_priority_share_the_throughput_beside_a_lower_priority() {
+    let (mut queue, now) = queue_after_loss();
+    queue.push(now, 99, call(now, Priority::Low), CALL_TIME);
+    for ticket in 100..200 {
+        queue.push(now, ticket, Call { caller: 1, ..call(now, Priority::Normal) }, CALL_TIME);
+    }
+
+    assert_eq!(next_decision(&mut queue, now, 110.0), (1, false));
+}
+
+#[test]
+fn a_call_that_has_waited_for_its_connection_counts_as_an_arrival() {
+    let (mut queue, now) = queue_after_loss();
+    let now = now + 2 * CALL_TIME;
+    queue.push(now, 90, Call { waited: 2 * CALL_TIME, ..call(now, Priority::Normal) }, CALL_TIME);
+
+    assert_eq!(next_decision(&mut queue, now, 10.0), (90, true));
+}
+
+#[test]
 fn the_oldest_call_is_next_again_when_a_surge_has_ended() {
     let (mut queue, now) = queue_after_loss();
 

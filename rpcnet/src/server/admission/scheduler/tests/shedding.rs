@@ -227,16 +227,18 @@ fn a_recovery_ends_the_early_rejections_even_if_no_call_waits_any_more() {
     }
 
     // The caller has further servers, and each of its calls takes a free place or moves on.
-    let mut is_shed_after = |steps_per_call, steps| {
+    let mut refusal_after = |steps_per_call, steps| {
         let mut ticket = 0;
         for step in 0..steps {
             _ = if step % steps_per_call == 0 { server.step() } else { server.wait() };
             (0..2).for_each(|_| ticket = server.call_with(0, Priority::Normal, Some(Duration::ZERO)));
         }
         server.wait();
-        server.refusals[&ticket] == Refusal::Full { expected_wait: None }
+        server.refusals[&ticket]
     };
-    assert_eq!([is_shed_after(6, 20), is_shed_after(1, 80)], [true, false]);
+
+    assert_eq!(refusal_after(6, 20), Refusal::Full { expected_wait: None });
+    assert!(matches!(refusal_after(1, 80), Refusal::Full { expected_wait: Some(_) }));
 }
 
 /// Runs a paced job of caller 0 that fits its timeout alone, at first beside an overload of `other`. Returns its losses per timeout after that.
