@@ -52,8 +52,8 @@ const CASES: [Case; 14] = [
 /// The goals that basic cells with this case and call time miss, because rule 18 of ARCHITECTURE.md outranks them.
 ///
 /// That rule permits no limit before a line loses calls. Until that line has drained, its work is partly lost, and it has calls of all
-/// callers. It also keeps a long queue in its order. Such a queue fills the connections at ten times the capacity, or with calls of 2 ms.
-/// Most calls are then lost in their client, and the workers do not see the overload.
+/// callers. It also keeps a queue in its order while that fits the timeout. At ten times the capacity, or with calls of 2 ms, the calls
+/// fill the connections. Many of them are then lost in their client, where the workers do not see them.
 const KNOWN_MISSES: [(Case, u64, Goal); 6] = [
     (Case::Overload(1.2), 50, Goal::UsefulWork),
     (Case::Flood, 50, Goal::Protected),
