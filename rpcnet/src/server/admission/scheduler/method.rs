@@ -120,7 +120,7 @@ impl Method {
         let has_returned = ending != Ending::Dropped;
         self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
-        // Such a call counts at its end, because a recorded response also takes a place for a moment, and must not count.
+        // A call without a wait counts only here. At its start, it looks like the repeat of a recorded call, which does no work.
         if self.queue.was_overloaded(run.started_at) && run.has_place && !run.was_queued {
             self.queue.handle_passed(now, self.call_time());
         }

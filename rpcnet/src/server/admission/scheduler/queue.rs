@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | normal | oldest first | until the call can no longer finish |
 //! | the flow has lost a call, unless it fits the throughput of an automatic limit | oldest first | shorter by a margin |
-//! | the flow has lost a call, has twice as many calls as fit, and gets further ones | newest first | shorter by a margin |
+//! | the flow has lost a call, has twice as many calls as fit that throughput, and calls still arrive | newest first | shorter by a margin |
 //! | the queue has lost calls for at least one timeout, also of this flow, and is still too long | newest first | at most about one call time |
 //!
 //! A flow that has lost no call has its whole wait. A lasting `overload` fails quickly, but only for the flows that get less than they ask
@@ -164,7 +164,7 @@ impl Queue {
         let ratio = flow.has_lost().then(|| self.backlog_ratio(now, id, pace)).flatten();
         let is_behind = flow.has_lost() && ratio.is_none_or(|ratio| ratio >= 1.0);
 
-        // After the end of a surge, the newest calls must stay. They can still start when the others have expired.
+        // Without further arrivals, oldest first serves more calls: the newest ones can still start when the others have expired.
         let has_arrivals = now.saturating_duration_since(self.waiters[&newest].arrived_at) < call_time;
         let is_flooded = has_arrivals && ratio.is_some_and(|ratio| ratio >= f64::from(TOLERANCE));
         let next = if is_flooded || self.is_shed(&self.waiters[&newest]) { newest } else { oldest };
@@ -236,7 +236,7 @@ impl Queue {
         self.handle_loss(now, &Waiter::new(now, *call), call_time, false);
     }
 
-    /// Returns whether a call from this time belongs to the current losses, or to the current early rejections.
+    /// Returns whether the current overload had started at this time. If it has lasted, its start is that of the early rejections.
     #[inline]
     pub(super) fn was_overloaded(&self, at: Instant) -> bool {
         self.overload.as_ref().is_some_and(|overload| at >= overload.started_at)
