@@ -1,8 +1,8 @@
 //! Takes a call to a worker that has room for it.
 //!
 //! The counts of one client say little if there are many clients. An attempt therefore first asks not to wait. A full worker refuses
-//! it at once and reports its expected wait, and the call tries others. It then waits at the best one, for a limited time, after which
-//! it searches again and keeps its place. It can so use a worker that has become free or has joined.
+//! it at once and reports its expected wait, and the call tries others. It then waits at the first one, or where the wait is clearly
+//! shorter. After a limited time, it searches again and keeps its place. It can so use a worker that has become free or has joined.
 //!
 //! A refusal does not use an attempt or the retry budget, and does not count for ejection or the throttle.
 
@@ -36,6 +36,12 @@ const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 
 /// The wait at a worker that would shed the call. Such a worker has few calls, but no room.
 const SHED_WAIT: Duration = Duration::MAX;
+
+/// A move away from the first worker of a search costs this part of the expected wait.
+///
+/// Calls that search together get the same reports. They would all move to a queue that is only slightly shorter, and one worker alone
+/// would serve them.
+const MOVE_COST_DIVISOR: u32 = 5;
 
 /// The search of one call.
 #[derive(Debug, Default)]
@@ -238,9 +244,13 @@ impl RoomSearch {
             return index_of(last).filter(|_| !moves).or(Some(best));
         }
 
+        let waits = full.iter().enumerate().filter_map(|(position, (worker, wait))| {
+            let move_cost = if position == 0 { Duration::ZERO } else { *wait / MOVE_COST_DIVISOR };
+            Some((index_of(*worker)?, wait.saturating_add(move_cost)))
+        });
+
         // Among equals, the last one: the others have just refused many calls that were on their way to them.
-        let waits = full.iter().rev().filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait)));
-        waits.min_by_key(|(_, wait)| *wait).map(|(index, _)| index)
+        waits.rev().min_by_key(|(_, wait)| *wait).map(|(index, _)| index)
     }
 
     /// Returns the workers that the search can try next, as indexes. `best` are those with the best rank.
