@@ -339,6 +339,44 @@ async fn a_call_with_a_deadline_gets_the_slot_of_the_unread_stream_that_it_has_e
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_gets_a_slot_although_the_caller_of_the_unread_streams_has_queued_more() {
+    let media = MediaFixture::with_two_export_slots().await;
+    let _exports = [media.client.export().await.unwrap(), media.client.export().await.unwrap()];
+
+    let export = |client: MediaClient<Channel>| async move { client.export().await };
+    let _queued: JoinSet<_> = (0..3).map(|_| export(media.client.clone())).collect();
+    sleep(2 * SECOND).await;
+
+    let other = media.other_client().with(CallOptions::new().timeout(10 * SECOND));
+    assert!(other.export().await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_ends_few_unread_streams_if_their_slots_go_to_other_calls() {
+    let media =
+        MediaFixture::start(|server| server.slots("exports", 6, ["Media/export", "Media/render"])).await;
+    let mut exports = Vec::new();
+    for _ in 0..6 {
+        exports.push(media.client.export().await.unwrap());
+    }
+
+    let urgent = media.client.with(CallOptions::new().priority(Priority::High).timeout(60 * SECOND));
+    let mut renders = JoinSet::new();
+    for _ in 0..40 {
+        start_render(&mut renders, &urgent, "urgent").await;
+    }
+
+    let other = media.other_client().with(CallOptions::new().timeout(8 * SECOND));
+    other.render("refused".into()).await.unwrap_err();
+
+    let mut ended = 0;
+    for export in &mut exports {
+        ended += usize::from(read_export(export).await.is_some());
+    }
+    assert_eq!(ended, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reader_can_pause_while_only_its_own_calls_or_lower_priorities_wait() {
     let media = MediaFixture::with_two_export_slots().await;
     let mut exports = [media.client.export().await.unwrap(), media.client.export().await.unwrap()];

@@ -15,7 +15,10 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 use parking_lot::Mutex;
-use tokio::time::{sleep, sleep_until};
+use tokio::{
+    task::yield_now,
+    time::{sleep, sleep_until},
+};
 
 use super::{
     Admission, RunPermit, now,
@@ -30,6 +33,9 @@ use crate::{
 
 /// The pause of a reader after which its stream can lose its slot. It is half of the default timeout, so that a waiting call still runs.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The streams that one waiting call ends in that time. Callers take turns, so the first slot can return to the caller of its stream.
+const STREAMS_PER_PAUSE_MAX: usize = 2;
 
 /// The streams that hold slots, by the index of the slots and their own number.
 #[derive(Debug, Default)]
@@ -99,25 +105,38 @@ impl Admission {
         sleep(patience.saturating_sub(call.waited)).await;
 
         loop {
-            let has_place = self.lock().scheduler.has_place(method);
-            let paused = if has_place { None } else { self.slot_streams.longest_paused(slots, &call) };
-
-            if let Some((paused_at, source)) = paused {
-                sleep_until((paused_at + PAUSE_MAX).into()).await;
-
-                let take = |source: SharedSource| {
-                    source.try_lock()?.take_if(|source| source.paused_at == Some(paused_at))
-                };
-                let Some(mut source) = source.upgrade().and_then(take) else { continue };
-
-                // As a call time, its pause would make this call seem too late to start.
-                source.permit.call.ending = Ending::Unused;
-
-                // Its destructors are code of the user, which must neither delay nor fail this call.
-                tokio::spawn(async move { drop(source) });
+            for _ in 0..STREAMS_PER_PAUSE_MAX {
+                self.end_paused_stream(method, slots, &call).await;
             }
             sleep(PAUSE_MAX).await;
         }
+    }
+
+    /// Ends the stream with the longest pause once that is too long, and waits until its slot is free.
+    async fn end_paused_stream(&self, method: usize, slots: usize, call: &Call) {
+        let mut source = loop {
+            let has_place = self.lock().scheduler.has_place(method);
+            let paused = if has_place { None } else { self.slot_streams.longest_paused(slots, call) };
+
+            let Some((paused_at, source)) = paused else { return };
+            sleep_until((paused_at + PAUSE_MAX).into()).await;
+
+            let take = |source: SharedSource| {
+                source.try_lock()?.take_if(|source| source.paused_at == Some(paused_at))
+            };
+            if let Some(source) = source.upgrade().and_then(take) {
+                break source;
+            }
+        };
+
+        // As a call time, its pause would make this call seem too late to start.
+        source.permit.call.ending = Ending::Unused;
+
+        // Its destructors are code of the user, which must neither delay nor fail this call.
+        _ = tokio::spawn(async move { drop(source) }).await;
+
+        // This future is dropped here if the call has got the slot.
+        yield_now().await;
     }
 }
 
