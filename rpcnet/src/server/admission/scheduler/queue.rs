@@ -358,7 +358,15 @@ impl Queue {
         self.update_loss_share(true);
 
         // The losses of an impatient caller do not count for a patient one, once that has waited longer.
-        self.overload.take_if(|overload| !overload.applies_to(waiter.waited(now)));
+        if let Some(overload) =
+            self.overload.as_ref().filter(|overload| !overload.applies_to(waiter.waited(now)))
+        {
+            // A patient call that has only got no turn shows nothing about the calls that are being served.
+            if self.timeout_of_next_flow().is_some_and(|next| overload.applies_to(next)) {
+                return;
+            }
+            self.overload = None;
+        }
 
         let overload =
             self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.cause));
@@ -367,6 +375,12 @@ impl Queue {
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
             flow.since_loss.get_or_insert_with(|| Starts::new(now));
         }
+    }
+
+    /// Returns the timeout of the newest call in the flow whose turn it is.
+    fn timeout_of_next_flow(&self) -> Option<Duration> {
+        let (_, newest) = self.flows[self.order.values().next()?].calls.last()?;
+        self.waiters[newest].timeout()
     }
 
     fn end_overload(&mut self) {

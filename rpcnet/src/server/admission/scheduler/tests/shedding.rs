@@ -67,12 +67,29 @@ impl Server {
     }
 
     fn call_with(&mut self, caller: u64, priority: Priority, wait_max: Option<Duration>) -> Ticket {
-        let deadline = Some(self.now + 200 * Self::STEP);
-        let call =
-            Call { priority, is_continuation: false, caller, deadline, wait_max, waited: Duration::ZERO };
+        self.enqueue(Call { priority, wait_max, ..self.new_call(caller) })
+    }
 
+    /// Adds a call of a low priority that has reached its deadline after a long wait.
+    fn lose_patient_call(&mut self) -> Ticket {
+        let waited = Duration::from_secs(600);
+        self.enqueue(Call { priority: Priority::Low, deadline: Some(self.now), waited, ..self.new_call(1) })
+    }
+
+    fn new_call(&self, caller: u64) -> Call {
+        Call {
+            priority: Priority::Normal,
+            is_continuation: false,
+            caller,
+            deadline: Some(self.now + 200 * Self::STEP),
+            wait_max: None,
+            waited: Duration::ZERO,
+        }
+    }
+
+    fn enqueue(&mut self, call: Call) -> Ticket {
         let ticket = self.scheduler.enqueue(self.now, 0, call);
-        self.callers.insert(ticket, caller);
+        self.callers.insert(ticket, call.caller);
         ticket
     }
 
@@ -122,6 +139,49 @@ fn the_losses_that_follow_the_end_of_a_surge_start_no_early_rejections() {
 
     assert!(server.refusals.len() > 500);
     assert!(server.refusals.values().all(|refusal| *refusal == Refusal::Expired));
+}
+
+#[test]
+fn the_loss_of_a_patient_call_without_a_turn_does_not_end_the_early_rejections() {
+    let mut server = Server::shedding();
+    (0..2).for_each(|_| server.call(0));
+    let ticket = server.lose_patient_call();
+
+    for _ in 0..1_000 {
+        (0..2).for_each(|_| server.call(0));
+        server.step();
+    }
+
+    assert_eq!(server.refusals[&ticket], Refusal::Expired);
+    assert!(server.refusals.range(ticket + 1..).all(|(_, refusal)| *refusal == Refusal::Shed));
+}
+
+#[test]
+fn the_losses_of_patient_calls_without_a_turn_cause_no_early_rejections_of_a_batch_job() {
+    let mut server = Server::new();
+    (0..400).for_each(|_| server.call(0));
+    server.run_job(50, 210);
+
+    for _ in 0..100 {
+        server.lose_patient_call();
+        server.run_job(50, 10);
+    }
+    assert!(server.refusals.values().all(|refusal| *refusal == Refusal::Expired));
+}
+
+#[test]
+fn a_patient_caller_gets_early_rejections_too_if_it_takes_turns_with_an_impatient_one() {
+    let mut server = Server::shedding();
+    let mut tickets = Vec::new();
+
+    for _ in 0..4_000 {
+        let deadline = Some(server.now + 800 * Server::STEP);
+        tickets.push(server.enqueue(Call { deadline, ..server.new_call(1) }));
+
+        server.call(0);
+        server.step();
+    }
+    assert!(tickets[3_500..].iter().any(|ticket| server.refusals.get(ticket) == Some(&Refusal::Shed)));
 }
 
 #[test]
