@@ -217,7 +217,7 @@ impl RoomSearch {
         call: &Call<'_>,
         available: &AvailableWorkers<'_>,
     ) -> Option<usize> {
-        let Refused { full, visited, search_started_at, .. } = self.refused.as_deref()?;
+        let Refused { full, visited, search_started_at, has_waited, .. } = self.refused.as_deref()?;
         let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
 
         if available.needs_handover {
@@ -244,12 +244,17 @@ impl RoomSearch {
             return index_of(last).filter(|_| !moves).or(Some(best));
         }
 
-        let waits = full.iter().enumerate().filter_map(|(position, (worker, wait))| {
-            let move_cost = if position == 0 { Duration::ZERO } else { *wait / MOVE_COST_DIVISOR };
+        // A call that has waited keeps its place, so the reports do not apply to it. Any other one must have time to spare.
+        let (first, first_wait) = *full.first()?;
+        let can_stay = *has_waited || first_wait < call.time_left(now) / 2;
+
+        let waits = full.iter().filter_map(|(worker, wait)| {
+            let move_cost =
+                if can_stay && *worker != first { *wait / MOVE_COST_DIVISOR } else { Duration::ZERO };
             Some((index_of(*worker)?, wait.saturating_add(move_cost)))
         });
 
-        // Among equals, the last one: the others have just refused many calls that were on their way to them.
+        // Among equal costs, the last one: the others have just refused many calls that were on their way to them.
         waits.rev().min_by_key(|(_, wait)| *wait).map(|(index, _)| index)
     }
 
