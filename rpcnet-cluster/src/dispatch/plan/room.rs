@@ -37,7 +37,7 @@ const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 /// The wait at a worker that would shed the call. Such a worker has few calls, but no room.
 const SHED_WAIT: Duration = Duration::MAX;
 
-/// A move away from the first worker of a search costs this part of the expected wait.
+/// The expected wait at any worker but the first of a search counts as longer, by itself divided by this number.
 ///
 /// Calls that search together get the same reports. They would all move to a queue that is only slightly shorter, and one worker alone
 /// would serve them.
@@ -244,7 +244,8 @@ impl RoomSearch {
             return index_of(last).filter(|_| !moves).or(Some(best));
         }
 
-        // A call that has waited keeps its place, so the reports do not apply to it. Any other one must have time to spare.
+        // A report is for the end of a queue, and a call that has waited keeps its place. A new call accepts the longer queue only if
+        // that takes less than half of its time.
         let (first, first_wait) = *full.first()?;
         let can_stay = *has_waited || first_wait < call.time_left(now) / 2;
 

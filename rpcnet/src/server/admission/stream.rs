@@ -34,7 +34,8 @@ use crate::{
 /// The pause of a reader after which its stream can lose its slot. It is half of the default timeout, so that a waiting call still runs.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The streams that one waiting call ends in that time. Callers take turns, so the first slot can return to the caller of its stream.
+/// The most streams that one waiting call ends per [`PAUSE_MAX`]. Callers take turns, so the first freed slot can go to a queued call of
+/// the caller that has just lost it.
 const STREAMS_PER_PAUSE_MAX: usize = 2;
 
 /// The streams that hold slots, by the index of the slots and their own number.
@@ -135,7 +136,7 @@ impl Admission {
         // Its destructors are code of the user, which must neither delay nor fail this call.
         _ = tokio::spawn(async move { drop(source) }).await;
 
-        // This future is dropped here if the call has got the slot.
+        // Lets `admit` see its decision. If the call has got the slot, that drops this future before it ends a further stream.
         yield_now().await;
     }
 }

@@ -361,7 +361,7 @@ impl Queue {
         if let Some(overload) =
             self.overload.as_ref().filter(|overload| !overload.applies_to(waiter.waited(now)))
         {
-            // A patient call that has only got no turn shows nothing about the calls that are being served.
+            // The patient call can have expired behind a higher priority. The overload of the calls that get turns then continues.
             if self.timeout_of_next_flow().is_some_and(|next| overload.applies_to(next)) {
                 return;
             }
