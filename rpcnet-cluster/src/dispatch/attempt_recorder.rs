@@ -232,8 +232,7 @@ impl AttemptRecorder {
             }
             (Ending::TimedOut, _) => AttemptOutcome::TimedOut,
             (_, Some(outcome)) => outcome,
-            (Ending::Full, None) => as_usual_call(usual, elapsed, REFUSALS_MAX),
-            (_, None) => as_usual_call(usual, elapsed, u32::MAX),
+            (_, None) => as_usual_call(usual, elapsed, ending == Ending::Full),
         };
 
         self.update_load(now, elapsed, outcome);
@@ -270,16 +269,12 @@ impl Drop for AttemptRecorder {
     }
 }
 
-/// The number of a full worker's refusals that count as calls in flight. An overload causes thousands, which would keep calls away from
-/// the worker for seconds after it has emptied its queue.
-const REFUSALS_MAX: u32 = 4;
-
 /// Returns the outcome with which an error costs its worker as much as a successful call.
-fn as_usual_call(usual: Option<UsualTimes>, elapsed: Duration, count_max: u32) -> AttemptOutcome {
+fn as_usual_call(usual: Option<UsualTimes>, elapsed: Duration, is_full: bool) -> AttemptOutcome {
     AttemptOutcome::Errored {
         usual_latency: usual.map_or(Duration::ZERO, UsualTimes::slow_response),
         time_saved: usual.map_or(Duration::ZERO, |usual| usual.call().saturating_sub(elapsed)),
-        count_max,
+        is_full,
     }
 }
 
