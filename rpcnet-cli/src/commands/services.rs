@@ -52,11 +52,19 @@ pub(super) fn print_service(name: &str, versions: &[Version]) {
     for (name, method) in
         BTreeMap::from_iter(versions.iter().rev().flat_map(|version| &version.schema.methods))
     {
+        let lacking = versions.iter().filter(|version| !version.schema.methods.contains_key(name));
+        let lacking = Vec::from_iter(lacking.flat_map(|version| version.workers.iter().cloned()));
+        let description = if lacking.is_empty() {
+            Tone::Faint.text(summary(&method.docs))
+        } else {
+            Tone::Warning.text(format_args!("missing on {}", units::list(&lacking)))
+        };
+
         table.add([
             plain(format_args!("{name}{}", catalog::parameters(method))),
             plain(catalog::result_type(method)),
             plain(catalog::retry_rule(method).0),
-            Tone::Faint.text(summary(&method.docs)),
+            description,
         ]);
     }
     table.print("  ");

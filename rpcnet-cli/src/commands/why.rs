@@ -211,9 +211,9 @@ impl Investigation {
             status.running,
             status.queued
         );
-        let passed =
-            recent_calls.values().filter_map(CallSummary::is_failing).max().map(|is_failing| !is_failing);
-        self.record("calls", passed, text);
+        let is_failing =
+            recent_calls.values().filter_map(CallSummary::is_failing).max().or(total.is_failing());
+        self.record("calls", is_failing.map(|is_failing| !is_failing), text);
 
         self.evidence.recent_calls = recent_calls;
         self.evidence.server = Some(status);
@@ -332,7 +332,9 @@ fn print_report(worker: &str, checks: &[Check], problems: &[Problem]) {
 
     if problems.is_empty() {
         output::blank_line();
-        output::line([plain(format_args!("No problem found with {worker}."))]);
+        let is_measured = checks.iter().any(|check| check.name == "calls" && check.passed.is_some());
+        let caveat = if is_measured { "" } else { ", but its calls are not measured" };
+        output::line([plain(format_args!("No problem found with {worker}{caveat}."))]);
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, is_json: bool) -> rpcnet:
     let mut tree = Survey::follow(name, || read_workers(&workers)).await;
 
     // If calls reach no worker, the states of the workers can be the reason.
-    let unreached = match tree.causes.first() {
+    let unreached = match tree.first_measured_cause() {
         Some(cause) => cause.workers.is_empty().then(|| cause.method.clone()),
         None => tree.slowest.is_none().then(|| name.to_owned()),
     };
@@ -46,6 +46,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, is_json: bool) -> rpcnet:
             Some(Cause { method: method.clone(), workers: vec![member.name()], problem })
         })
     }));
+    tree.causes.sort_by_key(|cause| cause.problem.severity);
 
     if is_json {
         output::json::print(&serde_json::json!(tree));

@@ -80,6 +80,16 @@ fn errors_lead_to_the_deepest_tier_in_why_top_and_each_log() {
 }
 
 #[test]
+fn why_names_an_ejected_worker_although_the_other_one_serves_all_calls() {
+    let mut shop = Shop::start("errors", None);
+    shop.add("currency-2", "none", None);
+
+    let texts =
+        ["Checkout/place  healthy", "currency-1 is ejected for Currency/convert by shipping-1: APP_ERROR"];
+    shop.cluster.wait_for(&["why", "Checkout"], &texts).expect(1, &["No measured method fails"]);
+}
+
+#[test]
 fn a_program_can_keep_the_texts_of_errors_out_of_its_log() {
     let shop = Shop::start("hidden errors", None);
     shop.cluster.run(&["call", "Web/order"]).expect(1, &["connection refused"]);

@@ -120,6 +120,7 @@ fn services_and_describe_show_which_workers_have_which_version() {
         "Takes orders.",
         "place(order: Order)",
         "keyed",
+        "missing on shop-3\n",
         ": shop-1, shop-2\n",
         ": shop-3\n",
         "schema of shop-4",

@@ -19,8 +19,8 @@ use super::{ClusterMembership, Keyring, gossip_encryption::GossipEncryption};
 use crate::{
     base::NodeId,
     status::{
-        CLIENT_METHOD, ClientView, MEMBERS_METHOD, Member, MemberPage, RELAY_METADATA, STATUS_METHOD,
-        ServerStatus,
+        CLIENT_METHOD, ClientView, MEMBERS_METHOD, Member, MemberPage, MethodEjection, RELAY_METADATA,
+        STATUS_METHOD, ServerStatus,
     },
 };
 
@@ -31,6 +31,9 @@ const PAGE_MEMBERS_MAX: usize = 40;
 pub(crate) trait ClientStatus: fmt::Debug + Send + Sync {
     /// Adds what the registry knows about a worker to `view`.
     fn describe_worker(&self, worker: NodeId, view: &mut ClientView);
+
+    /// Returns the names of the ejected workers, each with a method.
+    fn ejected_workers(&self) -> Vec<(String, MethodEjection)>;
 }
 
 impl ClusterMembership {
@@ -66,8 +69,9 @@ impl ClusterMembership {
         );
 
         let handle = server.handle();
-        self.register(server, STATUS_METHOD, true, move |_, ()| {
-            std::future::ready(ServerStatus::of(&handle))
+        self.register(server, STATUS_METHOD, true, move |node, ()| {
+            let ejected = node.clients().iter().flat_map(|client| client.ejected_workers()).collect();
+            std::future::ready(ServerStatus { ejected, ..ServerStatus::of(&handle) })
         })?;
         // The command would take a node without gossip for a whole cluster, and call it at an address that it does not know.
         if self.has_gossip() {
@@ -121,9 +125,12 @@ impl ClusterMembership {
         let identity = self.inner.call_transport.identity().map(|identity| identity.to_string());
         let mut view = ClientView { identity, ..ClientView::default() };
 
-        let clients = Vec::from_iter(self.inner.clients.lock().iter().filter_map(Weak::upgrade));
-        clients.iter().for_each(|client| client.describe_worker(worker, &mut view));
+        self.clients().iter().for_each(|client| client.describe_worker(worker, &mut view));
         view
+    }
+
+    fn clients(&self) -> Vec<Arc<dyn ClientStatus>> {
+        self.inner.clients.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(crate) fn add_client(&self, client: &Arc<impl ClientStatus + 'static>) {

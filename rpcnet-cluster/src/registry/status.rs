@@ -15,10 +15,10 @@ use crate::{
     agent::ClientStatus,
     balance::Balancer,
     base::{ClusterEvent, Node, NodeId},
-    status::{ClientView, MethodEjection},
+    status::{ClientView, MethodEjection, node_name},
 };
 
-/// The maximum number of selectors and of ejected methods in a report.
+/// The maximum number of selectors in a report, and of ejected methods per worker.
 const ENTRIES_MAX: usize = 16;
 
 /// The maximum number of characters of a text in a report.
@@ -74,6 +74,20 @@ impl ClientStatus for RegistryStatus {
                 view.ejections.push(MethodEjection { method, code: ejected.error_code.to_owned(), error });
             }
         }
+    }
+
+    fn ejected_workers(&self) -> Vec<(String, MethodEjection)> {
+        let snapshot = Arc::clone(&self.snapshots.borrow());
+
+        let ejections = snapshot.workers.iter().flat_map(|worker| {
+            let methods = worker.endpoint().health().ejected_methods(Instant::now().into_std());
+            methods.into_iter().take(ENTRIES_MAX).map(|(ejected, _)| {
+                let method = shorten(&ejected.method);
+                let ejection = MethodEjection { method, code: ejected.error_code.to_owned(), error: None };
+                (node_name(&worker.label, worker.id.as_uuid()), ejection)
+            })
+        });
+        ejections.take(ENTRIES_MAX * ENTRIES_MAX).collect()
     }
 }
 

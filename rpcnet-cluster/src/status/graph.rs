@@ -13,8 +13,8 @@ use rpcnet::{
 use serde::Serialize;
 
 use super::{
-    CallCounts, CallSummary, Problem, ServerStatus, Severity,
-    diagnosis::{failing_method, list_names, long_queue},
+    CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
+    diagnosis::{ejected, failing_method, list_names, long_queue},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -91,6 +91,8 @@ struct Method<'a> {
     callers: BTreeMap<&'a str, CallSummary>,
     /// The calls of the handler by called method, and then by calling worker.
     callees: BTreeMap<String, Vec<(&'a str, CallSummary)>>,
+    /// The ejected workers, each with one of the ejections and with the names of the workers that have ejected it.
+    ejections: BTreeMap<&'a str, (&'a MethodEjection, BTreeSet<String>)>,
 }
 
 impl<'a> CallGraph<'a> {
@@ -119,6 +121,10 @@ impl<'a> CallGraph<'a> {
                     .entry(caller.clone())
                     .and_modify(|caller| caller.callees.entry(name).or_default().push((worker, calls)));
             }
+        }
+        for (name, ejection) in &status.ejected {
+            let ejections = &mut self.0.entry(ejection.method.clone()).or_default().ejections;
+            ejections.entry(name).or_insert((ejection, BTreeSet::new())).1.insert(worker.to_owned());
         }
     }
 
@@ -159,6 +165,17 @@ impl<'a> CallGraph<'a> {
             // A short queue can be the start of an overload.
             None => roots().all(is_measured) && rows.iter().all(|(name, _)| self.0[*name].queued == 0),
         };
+
+        // An ejected worker gets too few calls for a measurement, and its method can look healthy.
+        let names = BTreeSet::from_iter(rows.iter().map(|(name, _)| *name).filter(|_| target.is_some()));
+        let mut ejections =
+            Vec::from_iter(names.into_iter().flat_map(|name| self.0[name].ejected_workers(name)));
+        ejections.retain(|ejection| {
+            !causes
+                .iter()
+                .any(|cause| cause.method == ejection.method && cause.workers.contains(&ejection.workers[0]))
+        });
+        causes.extend(ejections);
 
         CallTree {
             methods: rows
@@ -274,6 +291,18 @@ impl Method<'_> {
         })
     }
 
+    /// Returns warnings, because the other workers serve the calls.
+    fn ejected_workers(&self, name: &str) -> impl Iterator<Item = Cause> {
+        self.ejections.iter().map(move |(worker, (ejection, clients))| {
+            let problem = ejected(ejection, &list_names(&Vec::from_iter(clients.iter().cloned())));
+            Cause {
+                method: name.to_owned(),
+                workers: vec![(*worker).to_owned()],
+                problem: Problem { severity: Severity::Warning, ..problem },
+            }
+        })
+    }
+
     fn slowness(&self, name: &str) -> Cause {
         let range = self.calls().quantile_range(0.99);
         let slowest = self.served.iter().filter(|(.., calls)| calls.quantile_range(0.99) == range);
@@ -303,6 +332,13 @@ impl Method<'_> {
             text += "; no worker reports on it in `rpcnet/status`, so its own calls are unknown";
         }
         MethodRow { method: name.to_owned(), depth, state: *state.unwrap_or(&own_state), text }
+    }
+}
+
+impl CallTree {
+    /// Returns the first cause that the calls have shown. An ejection can be older than they are.
+    pub fn first_measured_cause(&self) -> Option<&Cause> {
+        self.causes.iter().find(|cause| cause.problem.kind != "ejected")
     }
 }
 
@@ -342,7 +378,7 @@ impl fmt::Display for CallTree {
         }
 
         match &self.slowest {
-            _ if !self.causes.is_empty() => Ok(()),
+            _ if self.first_measured_cause().is_some() => Ok(()),
             Some(method) => {
                 writeln!(f, "\nNo measured method fails. Most time is spent in {}.", Printable(method))
             }

@@ -124,7 +124,7 @@ impl Member {
 
     /// Returns the label, or the start of the id if there is no label.
     pub fn name(&self) -> String {
-        if self.label.is_empty() { self.id.to_string().chars().take(8).collect() } else { self.label.clone() }
+        node_name(&self.label, &self.id)
     }
 
     /// Returns whether the member is alive or suspect.
@@ -170,6 +170,10 @@ impl Member {
             && is_newer
             && (has_same_label || self.addr == other.addr)
     }
+}
+
+pub(crate) fn node_name(label: &str, id: &Uuid) -> String {
+    if label.is_empty() { id.to_string().chars().take(8).collect() } else { label.to_owned() }
 }
 
 /// Removes the members that a restarted process has replaced, and returns them.
@@ -232,6 +236,9 @@ pub struct ServerStatus {
     /// The calls that the process has made, by the method whose handler made them. The name is empty for other calls.
     #[serde(default)]
     pub sent: BTreeMap<String, CallCounts>,
+    /// The workers that the clients of the process have ejected, by name, without the texts of the errors. Empty for releases before 0.2.3.
+    #[serde(default)]
+    pub ejected: Vec<(String, MethodEjection)>,
     /// The number of running calls.
     pub running: usize,
     /// The number of queued calls.

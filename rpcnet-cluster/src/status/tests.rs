@@ -78,6 +78,19 @@ fn rare_failures_and_cancelled_calls_are_no_problem() {
 }
 
 #[test]
+fn the_few_failures_of_several_methods_count_together() {
+    let calls = [("Orders/get", 2), ("Orders/place", 1)].into_iter().flat_map(|(method, count)| {
+        calls_of((method, "DEADLINE_EXCEEDED", 10_000, count)).since(&CallCounts::default())
+    });
+
+    let problems = diagnose(&Evidence { recent_calls: calls.collect(), ..Evidence::default() });
+    assert_eq!(
+        problems[0].text,
+        "fails 100 % of the calls to Orders/get, Orders/place, mostly with DEADLINE_EXCEEDED"
+    );
+}
+
+#[test]
 fn a_certificate_is_a_warning_in_its_last_week_and_then_an_error() {
     let severity = |days: i64| {
         let server =
@@ -256,6 +269,26 @@ fn a_callee_is_blamed_only_for_most_of_the_errors_or_of_the_time() {
     let fan_out = ["Stock/get", "Tax/get", "Users/get"]
         .map(|callee| (("Web/order", "APP_ERROR", 9, 30), (callee, "APP_ERROR", 4, 30)));
     assert_eq!(states(&fan_out), [Affected, Cause, Cause, Cause]);
+}
+
+#[test]
+fn a_healthy_method_below_the_service_has_a_warning_for_its_ejected_worker() {
+    let ejection = MethodEjection { method: "Stock/get".into(), code: "NO_RESPONSE".into(), error: None };
+    let status = ServerStatus {
+        methods: [("Web/order".to_owned(), None)].into(),
+        calls: calls_of(("Web/order", "OK", 9, 100)),
+        sent: [("Web/order".to_owned(), calls_of(("Stock/get", "OK", 4, 100)))].into(),
+        ejected: vec![("stock-2".to_owned(), ejection)],
+        ..ServerStatus::default()
+    };
+
+    let mut survey = Survey::default();
+    survey.record([ServerStatus::default(), status].map(|status| (Uuid::nil(), "web-1".to_owned(), status)));
+
+    let answer = survey.tree(Some("Web")).to_string();
+    let warning = "warning: stock-2 is ejected for Stock/get by web-1: NO_RESPONSE\n  fix: find out what its handler waits for";
+    assert!(answer.contains("Stock/get  healthy") && answer.contains(warning), "{answer}");
+    assert!(survey.tree(Some("Tax")).causes.is_empty());
 }
 
 #[test]

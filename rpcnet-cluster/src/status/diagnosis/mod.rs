@@ -9,8 +9,11 @@ use serde::Serialize;
 
 pub(super) use self::server::failing_method;
 pub use self::server::long_queue;
-use super::{CallSummary, ClientView, Member, MemberState, ServerStatus};
-use crate::base::{DRAINING_TAG, NOT_READY_TAG};
+use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
+use crate::{
+    base::{DRAINING_TAG, NOT_READY_TAG},
+    health::EjectedMethod,
+};
 
 /// The known facts about one worker.
 #[derive(Debug, Clone, Default)]
@@ -224,14 +227,22 @@ fn ejection_problems(evidence: &Evidence) -> impl Iterator<Item = Problem> {
         let ejections = evidence.clients.iter().flat_map(|(_, view)| &view.ejections);
         let ejection =
             ejections.filter(|found| found.method == method).max_by_key(|found| found.error.is_some())?;
-        let error = ejection.error.as_ref().unwrap_or(&ejection.code);
-
-        Some(Problem::error(
-            "ejected",
-            format!("is ejected for {method} by {clients}: {error}"),
-            "read the error in its log, or with `rpcnet call --worker`; it gets calls again when it has recovered",
-        ))
+        Some(ejected(ejection, &clients))
     })
+}
+
+pub(super) fn ejected(MethodEjection { method, code, error }: &MethodEjection, clients: &str) -> Problem {
+    // A handler that hangs logs no error.
+    let advice = match code.as_str() {
+        EjectedMethod::NO_RESPONSE | "DEADLINE_EXCEEDED" => "find out what its handler waits for",
+        _ => "read the error in its log, or with `rpcnet call --worker`",
+    };
+
+    Problem::error(
+        "ejected",
+        format!("is ejected for {method} by {clients}: {}", error.as_ref().unwrap_or(code)),
+        format!("{advice}; it gets calls again when it has recovered"),
+    )
 }
 
 /// The maximum number of nodes that a problem names.

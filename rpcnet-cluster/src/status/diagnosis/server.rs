@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rpcnet::{Identity, metrics::OTHER_METHOD, private::LIMITS_VARIABLE, transport::IdentityPattern};
 
-use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients};
+use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names};
 
 /// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
 const APP_ERROR_SHARE_MAX: f64 = 0.5;
@@ -27,6 +27,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
             .iter()
             .filter_map(|(method, calls)| failing_method(method, calls, evidence.server.as_ref())),
     );
+    problems.extend(rare_failing_methods(evidence));
 
     let announced = evidence
         .member
@@ -56,6 +57,20 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
     }
     problems
+}
+
+/// If no method has enough calls for a measurement, they count together. Clients send few calls to a worker that hangs.
+fn rare_failing_methods(evidence: &Evidence) -> Option<Problem> {
+    let methods = evidence.recent_calls.iter().filter(|(method, _)| *method != OTHER_METHOD);
+    if methods.clone().any(|(_, calls)| calls.is_failing().is_some()) {
+        return None;
+    }
+
+    let names = Vec::from_iter(
+        methods.clone().filter(|(_, calls)| calls.calls() > 0).map(|(method, _)| method.clone()),
+    );
+    let calls = CallSummary::total(methods.map(|(_, calls)| calls));
+    failing_method(&list_names(&names), &calls, evidence.server.as_ref())
 }
 
 fn probe_problem(evidence: &Evidence) -> Option<Problem> {
