@@ -84,12 +84,16 @@ fn run_seed(seed: u64) -> Outcome {
     let history = run_plan(seed, plan.clone());
 
     // The upper half selects the random numbers, so that they are those of no other seed.
-    let run_plain = |run: u64| run_plan(seed ^ (run << u32::BITS), Plan { is_plain: true, ..plan.clone() });
+    let seed_of = |run: u32| seed ^ (u64::from(run) << u32::BITS);
+    let run_plain = |run| run_plan(seed_of(run), plan.plain(run));
+    let run_again = |run| run_plan(seed_of(run), plan.clone());
 
     let checker = Checker::new(&plan, &history);
     let mut violations = checker.check();
     violations.extend(checker.check_planned_changes(|| run_plan(seed, plan.without_events())));
-    violations.extend(checker.check_against_plain(run_plain));
+    violations.extend(
+        checker.check_against_plain(run_plain).filter(|found| !checker.is_rare_loss(found, run_again)),
+    );
     violations.extend(checker.check_items(|| run_plan(seed, Plan { lacks_resume: true, ..plan.clone() })));
 
     let repeat = || format!("{history:?}") == format!("{:?}", run_plan(seed, plan.clone()));

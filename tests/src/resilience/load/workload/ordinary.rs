@@ -27,6 +27,9 @@ pub(in super::super) enum Ordinary {
     SlowJobAtSlots,
     /// Two workers with a pool of 2 get a job that needs 88 % of its timeout of 4 s, beside another method. For 4 s, its calls take 1.5
     /// times as long.
+    ///
+    /// Such jobs can lose more calls than without the limit. Early rejections multiply the calls of a paced job too little to show it,
+    /// `Queue::margin` can double losses that have another cause, and quiet callers and other methods pass the job.
     JobAfterSlowdown,
     /// A job of 1500 calls of 8 ms at a time, with a timeout of 4 s, meets a surge of another caller.
     WideJobAfterSurge,

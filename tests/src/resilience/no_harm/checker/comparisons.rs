@@ -1,23 +1,28 @@
 //! The rules that compare a run with another run of the same traffic.
 
-use std::{collections::BTreeMap, iter::zip, time::Duration};
+use std::{collections::BTreeMap, iter::zip, ops::Range, time::Duration};
 
 use super::{
     CHANGE_NOTICED, Checker, FEWER_ITEMS, Harm, LESS_WORK, LOST_MORE, Violation,
-    excuses::{BEYOND_DRAIN, CHANCE, HIT_BY_FAULT, NO_ROOM, NOISE},
+    excuses::{BEYOND_DRAIN, CHANCE, HIT_BY_FAULT, NO_ROOM, NOISE, RARE_LOSS, STOPPED_IN_NOTE},
 };
-use crate::resilience::no_harm::history::{EndedCall, History};
+use crate::resilience::no_harm::{
+    history::{EndedCall, Execution, History},
+    plan::{Cause, Method, Plan},
+};
 
 /// The default of `RPCNET_DRAIN_SECONDS`.
 const DRAIN_TIME: Duration = Duration::from_secs(20);
+/// The default of `keepalive_timeout`.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The share of each caller's calls that the defaults may lose if the plain run loses none.
 const LOSS_MAX: f64 = 0.001;
 /// Otherwise, the tolerance for noise is this share of all calls, plus [`DEVIATIONS`].
 const NOISE_SHARE: f64 = 0.02;
 /// Standard deviations of the plain run's losses, taken as a Poisson count.
 const DEVIATIONS: f64 = 3.0;
-/// The further plain runs before a violation. A run that loses more than each of them is significant at the level of 5 %.
-const FURTHER_PLAIN_RUNS: u64 = 19;
+/// The further runs before a violation. A run that loses more than each of these plain runs is significant at the level of 5 %.
+const FURTHER_RUNS: u32 = 19;
 /// The number of failed calls that a violation shows.
 const EXAMPLES: usize = 3;
 
@@ -54,26 +59,45 @@ impl Checker<'_> {
                 executions.any(|execution| execution.ended_at - execution.started_at >= DRAIN_TIME),
             )
         });
-        failed.retain(|ended| !self.has_avoided_second_run(ended));
+        self.remove_safe_refusals(&mut failed);
         self.violation(CHANGE_NOTICED, &failed, 0)
     }
 
-    /// Checks that the defaults do no worse than the `plain` run. Its argument selects the random numbers; those of this run are 0.
+    /// Checks that the defaults do no worse than the `plain` run. Its argument selects the random numbers and the times of the faults; those of this run are 0.
     ///
     /// One pair of runs can differ by chance, even with the same settings: each selects other workers, and so meets other faults.
-    pub(in super::super) fn check_against_plain(&self, plain: impl Fn(u64) -> History) -> Option<Violation> {
+    pub(in super::super) fn check_against_plain(&self, plain: impl Fn(u32) -> History) -> Option<Violation> {
         let violation = self.compare_losses(|| plain(0))?;
 
-        let losses = |history: &History| {
-            let checker = Checker::new(self.plan, history);
+        let losses = |plan: &Plan, history: &History| {
+            let checker = Checker::new(plan, history);
             let avoidable = history.failed_calls().filter(|ended| !checker.was_hit_by_fault(ended));
             [history.failed_calls().count(), avoidable.count()]
         };
+        let own = losses(self.plan, self.history);
         let loses_as_much =
-            |other: History| zip(losses(&other), losses(self.history)).all(|(other, own)| other >= own);
+            |run| zip(losses(&self.plan.plain(run), &plain(run)), own).all(|(other, own)| other >= own);
 
-        let is_chance = (1..=FURTHER_PLAIN_RUNS).map(plain).any(loses_as_much);
+        let is_chance = (1..=FURTHER_RUNS).any(loses_as_much);
         (!self.excuse(CHANCE, is_chance)).then_some(violation)
+    }
+
+    /// Returns whether a violation is a single lost call that is rare enough in the runs of the `defaults` with other random numbers.
+    ///
+    /// In one run, a single call exceeds [`LOSS_MAX`] for each caller with fewer than 1000 calls.
+    pub(in super::super) fn is_rare_loss(
+        &self,
+        violation: &Violation,
+        defaults: impl Fn(u32) -> History,
+    ) -> bool {
+        let [lost] = Vec::from_iter(self.history.failed_calls())[..] else { return false };
+        let is_of_caller = |ended: &&EndedCall| ended.call.process == lost.call.process;
+
+        let calls = self.history.calls.iter().filter(is_of_caller).count() * (FURTHER_RUNS as usize + 1);
+        let further_losses = |run| defaults(run).failed_calls().filter(is_of_caller).count();
+        let losses = || 1 + (1..=FURTHER_RUNS).map(further_losses).sum::<usize>();
+
+        self.excuse(RARE_LOSS, violation.harm == LOST_MORE && losses() as f64 <= LOSS_MAX * calls as f64)
     }
 
     /// A run without losses needs no comparison.
@@ -93,7 +117,7 @@ impl Checker<'_> {
         }
 
         failed.retain(|ended| !self.excuse(HIT_BY_FAULT, self.was_hit_by_fault(ended)));
-        failed.retain(|ended| !self.has_avoided_second_run(ended));
+        self.remove_safe_refusals(&mut failed);
         let loses_more = |process| {
             let calls = self.history.calls.iter().filter(|ended| ended.call.process == process).count();
             let losses = failed.iter().filter(|ended| ended.call.process == process).count();
@@ -125,13 +149,28 @@ impl Checker<'_> {
         self.violation(FEWER_ITEMS, &failed, other.failed_calls().count())
     }
 
+    /// Removes the repeats with an unknown outcome that could succeed only at the risk of a second run.
+    fn remove_safe_refusals(&self, failed: &mut Vec<&EndedCall>) {
+        failed.retain(|ended| !self.has_avoided_second_run(ended));
+        failed.retain(|ended| !self.excuse(STOPPED_IN_NOTE, self.may_follow_note_to_stopped_worker(ended)));
+    }
+
     /// Returns whether the call was running where a fault struck. No strategy can foresee this.
+    ///
+    /// A pause beyond the keepalive timeout can end a connection, as a kill does. That fails the method without retries.
     fn was_hit_by_fault(&self, ended: &EndedCall) -> bool {
-        ended.symptom == "Database"
-            || self
-                .history
-                .executions_of(ended.call.task.key)
-                .any(|execution| self.plan.workers[execution.worker].killed_at == Some(execution.ended_at))
+        let was_hit = |execution: &Execution| {
+            let pause = self.plan.period(Cause::Paused(execution.worker));
+            let is_long = |pause: &Range<Duration>| {
+                (execution.started_at..execution.ended_at).contains(&pause.start)
+                    && (pause.start + KEEPALIVE_TIMEOUT..=pause.end).contains(&ended.ended_at)
+            };
+            self.plan.workers[execution.worker].killed_at == Some(execution.ended_at)
+                || ended.symptom == "ConnectionLost"
+                    && ended.call.method == Method::Notify
+                    && pause.is_some_and(is_long)
+        };
+        ended.symptom == "Database" || self.history.executions_of(ended.call.task.key).any(was_hit)
     }
 
     /// Returns a violation with the most frequent symptom of the failed calls, if there are any.

@@ -21,6 +21,7 @@ excuses! {
     RECORD_PAUSED = "record_paused", 10, "a repeat ran while the worker with its record was in a long pause";
     UNKNOWN_WORKER = "unknown_worker", 50, "a repeat failed because its client could not learn of its worker";
     UNTRACEABLE = "untraceable", 2, "a repeat failed after a worker that had refused it had stopped";
+    STOPPED_IN_NOTE = "stopped_in_note", 10, "a repeat failed after a worker had stopped during the first call, and only one client had a list";
     TOO_SLOW = "too_slow", 80, "a call failed because its handler was too slow";
     LAYER_REJECTED = "layer_rejected", 750, "a keyed call failed at a layer, or because the records were full";
     NO_OTHER_WORKER = "no_other_worker", 110, "a worker refused a keyed call while another one had a fault";
@@ -33,7 +34,8 @@ excuses! {
     LIMITED_CAPACITY = "limited_capacity", 4_000, "a keyed call failed in a system, where only rules 17 and 18 judge it";
     NO_ROOM = "no_room", 8, "a run with planned changes lost calls, but has no room without them either";
     BEYOND_DRAIN = "beyond_drain", 10, "a call was longer than the drain time";
-    HIT_BY_FAULT = "hit_by_fault", 5, "a kill or the database failed a call, and by chance none of the plain run";
+    HIT_BY_FAULT = "hit_by_fault", 5, "a kill, a long pause or the database failed a call, and by chance none of the plain run";
     NOISE = "noise", 14, "a run did less useful work than its plain run, within the tolerance";
-    CHANCE = "chance", 1, "a run lost more than its plain run, but no more than a plain run with other random numbers";
+    RARE_LOSS = "rare_loss", 1, "a run lost one call, but its caller at most 0.1 % in twenty runs with different random numbers";
+    CHANCE = "chance", 1, "a run lost more than its plain run, but no more than a plain run with other random numbers and fault times";
 }

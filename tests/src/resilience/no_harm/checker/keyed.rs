@@ -7,7 +7,7 @@ use rpcnet_cluster::ClusterMembership;
 use super::{Checker, KeyHistory, excuses::*, harms::*, is_in_time};
 use crate::resilience::no_harm::{
     history::{EndedCall, Execution, REFUSAL},
-    plan::{Authentication, Cause, Fault, Method, Records},
+    plan::{Authentication, Cause, Discovery, Fault, Method, Records},
 };
 
 /// The time before its deadline at which a call stops waiting for the lease of another worker, so that it can name the cause.
@@ -43,13 +43,52 @@ impl Checker<'_> {
     /// Returns whether a repeat has an unknown outcome because its request has run, and the record has ended with its worker.
     /// Only a second run could give it a response.
     pub(super) fn has_avoided_second_run(&self, ended: &EndedCall) -> bool {
+        // A simultaneous call can overtake one that waits in a queue.
+        let is_of_other_call = |execution: &Execution| {
+            execution.started_at < ended.call.at
+                || self.other_calls(ended).any(|other| {
+                    other.call.at <= execution.started_at
+                        && other.response.is_ok()
+                        && other.response == execution.response
+                })
+        };
         let has_ended = |execution: &Execution| {
             self.plan.workers[execution.worker].tier == 0
-                && execution.started_at < ended.call.at
+                && execution.started_at < ended.ended_at
+                && is_of_other_call(execution)
                 && self.has_lost_record(execution, ended.ended_at)
         };
         let mut executions = self.history.executions_of(ended.call.task.key);
         self.excuse(RECORD_ENDED, ended.symptom == "DedupWindowExceeded" && executions.any(has_ended))
+    }
+
+    /// Returns whether a repeat has an unknown outcome because a worker has stopped during an earlier call, and only one of their two clients
+    /// has a list. The note of that call can name the worker, and the repeat cannot tell whether the request has run there.
+    pub(super) fn may_follow_note_to_stopped_worker(&self, ended: &EndedCall) -> bool {
+        let Some(system) = self.plan.system.as_ref().filter(|_| self.plan.records != Records::SharedStore)
+        else {
+            return false;
+        };
+        let has_list = |ended: &EndedCall| system.discoveries[ended.call.process] == Discovery::List;
+
+        let has_outlived_worker = |other: &EndedCall| {
+            let end = other.ended_at.min(ended.ended_at);
+            let mut workers =
+                (0..self.plan.workers.len()).filter(|worker| self.plan.workers[*worker].tier == 0);
+            other.call.at <= ended.call.at
+                && workers
+                    .any(|worker| !self.has_stopped(worker, other.call.at) && self.has_stopped(worker, end))
+        };
+        ended.symptom == "DedupWindowExceeded"
+            && self
+                .other_calls(ended)
+                .any(|other| has_list(other) != has_list(ended) && has_outlived_worker(other))
+    }
+
+    /// Returns the other calls with the same request id.
+    fn other_calls(&self, ended: &EndedCall) -> impl Iterator<Item = &EndedCall> {
+        let calls = self.history.calls.iter();
+        calls.filter(move |other| other.call.task.key == ended.call.task.key && !std::ptr::eq(*other, ended))
     }
 
     fn is_record_paused(&self, execution: &Execution, at: Duration) -> bool {
@@ -177,12 +216,8 @@ impl Checker<'_> {
 
     /// Returns whether another call with the same request id has overlapped with this one.
     fn has_twin(&self, ended: &EndedCall) -> bool {
-        self.history.calls.iter().any(|other| {
-            other.call.task.key == ended.call.task.key
-                && !std::ptr::eq(other, ended)
-                && other.call.at <= ended.ended_at
-                && ended.call.at <= other.ended_at
-        })
+        self.other_calls(ended)
+            .any(|other| other.call.at <= ended.ended_at && ended.call.at <= other.ended_at)
     }
 
     /// Returns whether a worker has refused the call, and another one may be ejected or not ready.

@@ -6,7 +6,7 @@ use super::*;
 use crate::resilience::no_harm::{
     driver::run_plan,
     history::{REFUSAL, Response},
-    plan::{ALL_WORKERS, Call, Fault, Lifetime, System},
+    plan::{ALL_WORKERS, Call, Discovery, Fault, Lifetime, System},
 };
 
 /// A run with three workers and two client processes. All its events belong to the current key.
@@ -281,17 +281,55 @@ fn a_planned_change_may_fail_a_call_only_without_room_or_after_a_fault() {
 
 #[test]
 fn a_planned_change_may_refuse_a_repeat_only_if_its_record_has_ended() {
-    let harm = |before: Script, at| {
-        let mut script = draining(before).call(Method::Pay, at..at + 10, error());
-        script.history.calls.last_mut().unwrap().symptom = "DedupWindowExceeded".to_owned();
-        script.plan.system = Some(System::default());
-
-        script.checker().check_planned_changes(History::default).map(|found| found.harm)
-    };
+    let harm = |before, at| harm_of_unknown_outcome(before, at..at + 10, Discovery::Member);
 
     assert_eq!(harm(paid(), 30_000), None);
     assert_eq!(harm(paid(), 1_500), Some(CHANGE_NOTICED), "the worker still has the record");
     assert_eq!(harm(Script::new(), 30_000), Some(CHANGE_NOTICED), "the request has never run");
+}
+
+/// Returns the harm of a payment of process 1 that ends with an unknown outcome, after the events of the script.
+fn harm_of_unknown_outcome(script: Script, during: Range<u64>, discovery: Discovery) -> Option<Harm> {
+    let mut script = draining(script).call(Method::Pay, during, error()).with(|call| call.process = 1);
+    script.history.calls.last_mut().unwrap().symptom = "DedupWindowExceeded".to_owned();
+    script.plan.system =
+        Some(System { discoveries: vec![Discovery::Member, discovery], ..System::default() });
+
+    script.checker().check_planned_changes(History::default).map(|found| found.harm)
+}
+
+#[test]
+fn a_call_may_lose_the_record_of_a_simultaneous_call_to_a_drain_but_not_its_own() {
+    let run = || Script::new().execution(2, 2_600..2_620, Ok(0));
+    let harm = |script| harm_of_unknown_outcome(script, 2_500..5_000, Discovery::Member);
+
+    assert_eq!(harm(run().call(Method::Pay, 2_590..2_621, Ok(0))), None);
+    assert_eq!(harm(run()), Some(CHANGE_NOTICED));
+}
+
+#[test]
+fn a_repeat_may_fail_if_a_worker_stops_during_the_first_call_and_only_one_client_has_a_list() {
+    let harm = |first_at, discovery| {
+        let first = Script::new().execution(0, 9_000..9_020, Ok(0)).call(Method::Pay, first_at..9_021, Ok(0));
+        harm_of_unknown_outcome(first, 5_000..7_000, discovery)
+    };
+
+    assert_eq!(harm(500, Discovery::List), None);
+    assert_eq!(harm(500, Discovery::Caller), Some(CHANGE_NOTICED));
+    assert_eq!(harm(4_000, Discovery::List), Some(CHANGE_NOTICED), "the worker has stopped before");
+}
+
+#[test]
+fn a_pause_may_end_a_connection_only_after_the_keepalive_timeout() {
+    let harm = |lost_at| {
+        let script = Script::new().fault(Cause::Paused(0), 1_000..12_000).execution(0, 1..20_000, Ok(0));
+        let mut script = script.call(Method::Notify, 0..lost_at, error());
+        script.history.calls[0].symptom = "ConnectionLost".to_owned();
+
+        script.checker().check_against_plain(|_| History::default()).map(|found| found.harm)
+    };
+
+    assert_eq!([6_000, 5_900, 12_100].map(harm), [None, Some(LOST_MORE), Some(LOST_MORE)]);
 }
 
 #[test]
@@ -302,6 +340,21 @@ fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
 
     assert_eq!([harm(2, 0), harm(3, 0)], [None, Some(LOST_MORE)]);
     assert_eq!([harm(170, 100), harm(171, 100)], [None, Some(LESS_WORK)]);
+}
+
+#[test]
+fn a_single_lost_call_is_permitted_only_if_further_runs_keep_the_share_of_the_rule() {
+    let run = |losses| {
+        let mut script = losing(losses);
+        script.history.calls.truncate(500);
+        script
+    };
+    let is_rare = |losses, losing_runs| {
+        let again = |number| run(usize::from(number <= losing_runs)).history;
+        run(losses).checker().is_rare_loss(&Violation::new(LOST_MORE, Vec::new()), again)
+    };
+
+    assert_eq!([is_rare(1, 9), is_rare(1, 10), is_rare(2, 0)], [true, false, false]);
 }
 
 #[test]
