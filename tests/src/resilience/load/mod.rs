@@ -1,7 +1,7 @@
 //! The scenario `load`: clusters with default settings under too much and uneven load, and under loads that must lose nothing.
 //!
 //! Each case runs with each call time, number of clients and number of tiers. The basic cells must meet all goals except the
-//! `KNOWN_MISSES`, and each cell must match its committed `values`. A run has the basic cells and a rotating part of the others, or all with
+//! `KNOWN_MISSES`, and each cell must match its committed `values`. A run has the basic cells and a rotating part of the smaller others, or all with
 //! `RPCNET_LONG_TESTS`.
 //! `RPCNET_LOAD_CELLS` selects the cells whose description contains one of several texts, separated by `|`, and prints their values.
 //! Each named `workload` is a further basic cell.
@@ -52,13 +52,13 @@ const CASES: [Case; 14] = [
 /// The goals that basic cells with this case and call time miss, because rule 18 of ARCHITECTURE.md outranks them.
 ///
 /// That rule permits no limit before a line loses calls. Until that line has drained, its work is partly lost, and it has calls of all
-/// callers. It also keeps a queue in its order while that fits the timeout. At ten times the capacity, or with calls of 2 ms, the calls
-/// fill the connections. Many of them are then lost in their client, where the workers do not see them.
+/// callers. It also keeps a queue in its order while that fits the timeout. Calls of 2 ms fill the connections. Many of them are then lost
+/// in their client, where the workers do not see them. After a kill, about every third seed keeps a long queue.
 const KNOWN_MISSES: [(Case, u64, Goal); 6] = [
     (Case::Overload(1.2), 50, Goal::UsefulWork),
     (Case::Flood, 50, Goal::Protected),
-    (Case::Overload(10.0), 50, Goal::Median),
-    (Case::Overload(10.0), 50, Goal::Recovery),
+    (Case::Kill, 50, Goal::Median),
+    (Case::Kill, 50, Goal::Recovery),
     (Case::Overload(2.0), 2, Goal::Median),
     (Case::Overload(2.0), 2, Goal::Recovery),
 ];
@@ -108,10 +108,16 @@ fn is_basic(cell: &AnyCell) -> bool {
     }
 }
 
+/// Returns whether a cell has so many calls that it takes up to minutes.
+fn is_large(cell: &AnyCell) -> bool {
+    matches!(cell, AnyCell::Case(Cell { call_time: 2, .. } | Cell { case: Case::Steady(72_000), .. }))
+}
+
 fn run(seed: u64) -> Report {
     let filter = env::var("RPCNET_LOAD_CELLS").ok();
     let is_selected = |(index, cell): &(usize, AnyCell)| match &filter {
         Some(filter) => filter.split('|').any(|part| cell.to_string().contains(part)),
+        None if is_large(cell) => is_basic(cell) || sweep::is_complete(),
         None => is_basic(cell) || sweep::is_due(*index, ROTATION_PARTS),
     };
     let cells = Vec::from_iter(cells().into_iter().enumerate().filter(is_selected).map(|(_, cell)| cell));

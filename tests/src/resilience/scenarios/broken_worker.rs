@@ -48,6 +48,8 @@ const SLOW_RATE: u32 = 10;
 const FAST_RATE: u32 = 1_000;
 /// Each fault and kind of call has at least this many rows, so each run has one of them.
 const ROTATION_PARTS: usize = 3;
+/// The rows at the fast rate take most of the time.
+const FAST_ROTATION_PARTS: usize = 9;
 
 const FAULT_DURATION: Duration = secs(60);
 const RECOVERY_MAX: Duration = secs(30);
@@ -141,7 +143,10 @@ fn due_rows(seed: u64) -> Vec<(Row, Vec<LoadBalancing>)> {
     // These rows have their own goal. As neighbours, they go to different parts.
     plan.sort_by_key(|(row, _)| row.rate == FAST_RATE && row.keeps_keyed_calls());
 
-    let due = plan.into_iter().enumerate().filter(|(index, _)| sweep::is_due(*index, ROTATION_PARTS));
+    let parts = |row: &Row| {
+        if row.rate == FAST_RATE && !row.keeps_keyed_calls() { FAST_ROTATION_PARTS } else { ROTATION_PARTS }
+    };
+    let due = plan.into_iter().enumerate().filter(|(index, (row, _))| sweep::is_due(*index, parts(row)));
     due.map(|(_, row)| row).collect()
 }
 
