@@ -534,8 +534,8 @@ impl ServerBuilder {
 
     /// Sets the maximum number of connections. The default is [`Server::CONNECTIONS_MAX_DEFAULT`].
     ///
-    /// For a further connection, the server closes the one that has been idle longest. Its client opens a new one for its next
-    /// call. If all connections have running calls, the new connection is rejected.
+    /// For a further connection, the server checks some of the least recently used ones, and closes the one that has been idle longest.
+    /// Its client opens a new one for its next call. If all of them have running calls, the new connection is rejected.
     ///
     /// One remote IP address (for IPv6, one network with a prefix of 64 bits) can use three quarters of the connections. If all
     /// clients connect through one remote proxy, set a maximum that is a third higher.

@@ -35,7 +35,7 @@ pub(super) enum Room<K> {
     Free,
     /// There is room if this idle connection is closed.
     AfterClosing(K),
-    /// All connections are busy. `limit` is the number that was reached.
+    /// All checked connections are busy. `limit` is the number that was reached.
     Full {
         limit: usize,
     },
@@ -115,6 +115,9 @@ impl<K: Copy + Ord> ConnectionTable<K> {
         if full_network.is_none() && self.len() < self.connections_max {
             return Room::Free;
         }
+
+        // If many connections have had a call since their last check, the checks run out before they reach a correct time.
+        let mut longest_idle = None;
         for _ in 0..CHECKS_MAX {
             let candidates = match full_network {
                 Some(network) => self.by_network.get(&network),
@@ -123,10 +126,16 @@ impl<K: Copy + Ord> ConnectionTable<K> {
             let Some(&(last_busy, key)) = candidates.and_then(BTreeSet::first) else { break };
             match idle_since(key) {
                 Some(since) if since <= last_busy => return Room::AfterClosing(key),
-                since => self.update(key, since.unwrap_or(now)),
+                Some(since) => {
+                    longest_idle = longest_idle.into_iter().chain([(since, key)]).min();
+                    self.update(key, since);
+                }
+                None => self.update(key, now),
             }
         }
-        Room::Full { limit: if full_network.is_some() { network_max } else { self.connections_max } }
+
+        let limit = if full_network.is_some() { network_max } else { self.connections_max };
+        longest_idle.map_or(Room::Full { limit }, |(_, key)| Room::AfterClosing(key))
     }
 
     fn update(&mut self, key: K, last_busy: Instant) {
@@ -201,6 +210,17 @@ mod tests {
         test.add("10.0.0.4", 4..5);
         test.set_all_busy();
         assert_eq!(test.find_room(tcp("10.0.0.4")), Room::Full { limit: 4 });
+    }
+
+    #[test]
+    fn finds_room_among_many_idle_connections_that_have_each_had_a_call() {
+        let mut test = TestTable::new(200);
+        test.add("127.0.0.1", 0..200);
+        for key in 0..200 {
+            test.idle_since.insert(key, Some(test.at(500 + u64::from(key))));
+        }
+
+        assert_eq!(test.find_room(tcp("127.0.0.1")), Room::AfterClosing(0));
     }
 
     #[test]
