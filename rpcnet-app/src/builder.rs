@@ -230,7 +230,8 @@ impl AppBuilder {
     /// The port forwards no calls to other workers unless you set [`forwarded_services`](HttpServerBuilder::forwarded_services).
     /// **[`App::allow`] does not apply to forwarded calls**: restrict them with [`allow_calls`](HttpServerBuilder::allow_calls),
     /// or with [`forward_identities`](HttpServerBuilder::forward_identities) and the rules of the workers.
-    /// Keyed calls of the app's own methods are always routed to the worker of their key, with the permissions of their caller.
+    /// With gossip and without a shared store, keyed calls of the app's own methods go to the worker of their key, with the permissions of
+    /// their caller.
     pub fn with_http(
         mut self,
         configure: impl FnOnce(HttpServerBuilder) -> Result<HttpServerBuilder, HttpError> + Send + 'static,

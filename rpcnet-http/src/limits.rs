@@ -57,12 +57,12 @@ impl HttpLimits {
         self.connections_max + (self.connections_max / 4).clamp(4, 128)
     }
 
-    /// HttpLimits a number to the permits that a semaphore can give out at once.
+    /// Limits a number to the permits that a semaphore can give out at once.
     pub(crate) fn clamp_count(count: usize) -> usize {
         count.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize))
     }
 
-    /// HttpLimits a timeout to ten years, so that it can be added to an instant.
+    /// Limits a timeout to ten years, so that it can be added to an instant.
     pub(crate) fn clamp_timeout(timeout: Duration) -> Duration {
         timeout.min(Duration::from_secs(10 * 365 * 24 * 3600))
     }

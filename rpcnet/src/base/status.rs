@@ -221,7 +221,7 @@ pub enum Reason {
     ConnectionLost,
     /// The server is shutting down and accepts no new calls.
     ///
-    /// The method did not run. Retry on another server, or when this one has restarted.
+    /// The method did not run, unless this ends its stream. Retry on another server, or when this one has restarted.
     Draining,
     /// The server does not have the method.
     ///
