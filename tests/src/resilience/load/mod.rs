@@ -1,8 +1,8 @@
 //! The scenario `load`: clusters with default settings under too much and uneven load, and under loads that must lose nothing.
 //!
 //! Each case runs with each call time, number of clients and number of tiers. The basic cells must meet all goals except the
-//! `KNOWN_MISSES`, and each cell must match its committed `values`. A run has the basic cells and a rotating part of the smaller others, or all with
-//! `RPCNET_LONG_TESTS`.
+//! `KNOWN_MISSES`, and each cell must match its committed `values`. A run has the basic cells and a rotating part of the small ones,
+//! or all with `RPCNET_LONG_TESTS`.
 //! `RPCNET_LOAD_CELLS` selects the cells whose description contains one of several texts, separated by `|`, and prints their values.
 //! Each named `workload` is a further basic cell.
 

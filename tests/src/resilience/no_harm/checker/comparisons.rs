@@ -13,8 +13,6 @@ use crate::resilience::no_harm::{
 
 /// The default of `RPCNET_DRAIN_SECONDS`.
 const DRAIN_TIME: Duration = Duration::from_secs(20);
-/// The default of `keepalive_timeout`.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The share of each caller's calls that the defaults may lose if the plain run loses none.
 const LOSS_MAX: f64 = 0.001;
 /// Otherwise, the tolerance for noise is this share of all calls, plus [`DEVIATIONS`].
@@ -63,7 +61,8 @@ impl Checker<'_> {
         self.violation(CHANGE_NOTICED, &failed, 0)
     }
 
-    /// Checks that the defaults do no worse than the `plain` run. Its argument selects the random numbers and the times of the faults; those of this run are 0.
+    /// Checks that the defaults do no worse than the `plain` run. Its argument selects the random numbers and the times of the faults.
+    /// With 0, they are those of this run.
     ///
     /// One pair of runs can differ by chance, even with the same settings: each selects other workers, and so meets other faults.
     pub(in super::super) fn check_against_plain(&self, plain: impl Fn(u32) -> History) -> Option<Violation> {
@@ -157,13 +156,14 @@ impl Checker<'_> {
 
     /// Returns whether the call was running where a fault struck. No strategy can foresee this.
     ///
-    /// A pause beyond the keepalive timeout can end a connection, as a kill does. That fails the method without retries.
+    /// A pause beyond the keepalive timeout can end a connection, as a kill does. Only `Notify` then gets no retry.
     fn was_hit_by_fault(&self, ended: &EndedCall) -> bool {
+        let keepalive_timeout = rpcnet::Limits::default().keepalive_timeout;
         let was_hit = |execution: &Execution| {
             let pause = self.plan.period(Cause::Paused(execution.worker));
             let is_long = |pause: &Range<Duration>| {
                 (execution.started_at..execution.ended_at).contains(&pause.start)
-                    && (pause.start + KEEPALIVE_TIMEOUT..=pause.end).contains(&ended.ended_at)
+                    && (pause.start + keepalive_timeout..=pause.end).contains(&ended.ended_at)
             };
             self.plan.workers[execution.worker].killed_at == Some(execution.ended_at)
                 || ended.symptom == "ConnectionLost"

@@ -65,12 +65,7 @@ impl Checker<'_> {
     /// Returns whether a repeat has an unknown outcome because a worker has stopped during an earlier call, and only one of their two clients
     /// has a list. The note of that call can name the worker, and the repeat cannot tell whether the request has run there.
     pub(super) fn may_follow_note_to_stopped_worker(&self, ended: &EndedCall) -> bool {
-        let Some(system) = self.plan.system.as_ref().filter(|_| self.plan.records != Records::SharedStore)
-        else {
-            return false;
-        };
-        let has_list = |ended: &EndedCall| system.discoveries[ended.call.process] == Discovery::List;
-
+        let has_list = |ended: &EndedCall| self.plan.discovery(ended.call.process) == Discovery::List;
         let has_outlived_worker = |other: &EndedCall| {
             let end = other.ended_at.min(ended.ended_at);
             let mut workers =
@@ -79,7 +74,9 @@ impl Checker<'_> {
                 && workers
                     .any(|worker| !self.has_stopped(worker, other.call.at) && self.has_stopped(worker, end))
         };
+
         ended.symptom == "DedupWindowExceeded"
+            && self.plan.records != Records::SharedStore
             && self
                 .other_calls(ended)
                 .any(|other| has_list(other) != has_list(ended) && has_outlived_worker(other))
