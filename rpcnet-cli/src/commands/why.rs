@@ -211,12 +211,10 @@ impl Investigation {
             status.running,
             status.queued
         );
-        let is_failing =
-            recent_calls.values().filter_map(CallSummary::is_failing).max().or(total.is_failing());
-        self.record("calls", is_failing.map(|is_failing| !is_failing), text);
 
         self.evidence.recent_calls = recent_calls;
         self.evidence.server = Some(status);
+        self.record("calls", self.evidence.has_failing_calls().map(|is_failing| !is_failing), text);
         Ok(())
     }
 

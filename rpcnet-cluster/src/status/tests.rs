@@ -77,17 +77,38 @@ fn rare_failures_and_cancelled_calls_are_no_problem() {
     );
 }
 
-#[test]
-fn the_few_failures_of_several_methods_count_together() {
-    let calls = [("Orders/get", 2), ("Orders/place", 1)].into_iter().flat_map(|(method, count)| {
-        calls_of((method, "DEADLINE_EXCEEDED", 10_000, count)).since(&CallCounts::default())
+/// Returns the evidence of these numbers of calls, each with a method and an outcome.
+fn evidence_of(calls: &[(&'static str, &'static str, u64)]) -> Evidence {
+    let calls = calls.iter().flat_map(|&(method, outcome, count)| {
+        calls_of((method, outcome, 10_000, count)).since(&CallCounts::default())
     });
+    Evidence { recent_calls: calls.collect(), ..Evidence::default() }
+}
 
-    let problems = diagnose(&Evidence { recent_calls: calls.collect(), ..Evidence::default() });
+#[test]
+fn the_few_failures_of_several_methods_count_together_even_beside_a_healthy_method() {
+    let evidence = evidence_of(&[
+        ("Orders/get", "DEADLINE_EXCEEDED", 2),
+        ("Orders/place", "DEADLINE_EXCEEDED", 1),
+        ("Orders/ping", "OK", 100),
+    ]);
+
+    assert_eq!(evidence.has_failing_calls(), Some(true));
     assert_eq!(
-        problems[0].text,
+        diagnose(&evidence)[0].text,
         "fails 100 % of the calls to Orders/get, Orders/place, mostly with DEADLINE_EXCEEDED"
     );
+}
+
+#[test]
+fn calls_to_unknown_methods_do_not_count_towards_the_failures_of_rare_methods() {
+    let evidence = evidence_of(&[
+        (rpcnet::metrics::OTHER_METHOD, "UNIMPLEMENTED", 2),
+        ("Orders/get", "DEADLINE_EXCEEDED", 1),
+    ]);
+
+    assert_eq!(evidence.has_failing_calls(), None);
+    assert!(diagnose(&evidence).is_empty());
 }
 
 #[test]

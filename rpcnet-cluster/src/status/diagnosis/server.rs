@@ -27,7 +27,9 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
             .iter()
             .filter_map(|(method, calls)| failing_method(method, calls, evidence.server.as_ref())),
     );
-    problems.extend(rare_failing_methods(evidence));
+
+    let (rare_methods, rare_calls) = evidence.rare_methods();
+    problems.extend(failing_method(&list_names(&rare_methods), &rare_calls, evidence.server.as_ref()));
 
     let announced = evidence
         .member
@@ -59,18 +61,22 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
     problems
 }
 
-/// If no method has enough calls for a measurement, they count together. Clients send few calls to a worker that hangs.
-fn rare_failing_methods(evidence: &Evidence) -> Option<Problem> {
-    let methods = evidence.recent_calls.iter().filter(|(method, _)| *method != OTHER_METHOD);
-    if methods.clone().any(|(_, calls)| calls.is_failing().is_some()) {
-        return None;
+impl Evidence {
+    /// Returns whether the recent calls show a failing method, or `None` if they are too few.
+    pub fn has_failing_calls(&self) -> Option<bool> {
+        let (_, rare_calls) = self.rare_methods();
+        self.recent_calls.values().chain([&rare_calls]).filter_map(CallSummary::is_failing).max()
     }
 
-    let names = Vec::from_iter(
-        methods.clone().filter(|(_, calls)| calls.calls() > 0).map(|(method, _)| method.clone()),
-    );
-    let calls = CallSummary::total(methods.map(|(_, calls)| calls));
-    failing_method(&list_names(&names), &calls, evidence.server.as_ref())
+    /// Returns the methods with too few calls for a measurement, and the sum of their calls. Clients send few calls to a worker that hangs.
+    fn rare_methods(&self) -> (Vec<String>, CallSummary) {
+        let methods = self.recent_calls.iter().filter(|(method, calls)| {
+            *method != OTHER_METHOD && calls.calls() > 0 && calls.is_failing().is_none()
+        });
+
+        let names = methods.clone().map(|(method, _)| method.clone()).collect();
+        (names, CallSummary::total(methods.map(|(_, calls)| calls)))
+    }
 }
 
 fn probe_problem(evidence: &Evidence) -> Option<Problem> {
