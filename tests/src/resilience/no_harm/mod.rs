@@ -84,16 +84,14 @@ fn run_seed(seed: u64) -> Outcome {
     let history = run_plan(seed, plan.clone());
 
     // The upper half selects the random numbers, so that they are those of no other seed.
-    let seed_of = |run: u32| seed ^ (u64::from(run) << u32::BITS);
-    let run_plain = |run| run_plan(seed_of(run), plan.plain(run));
-    let run_again = |run| run_plan(seed_of(run), plan.clone());
+    let run = |number: u32, plan| run_plan(seed ^ (u64::from(number) << u32::BITS), plan);
+    let run_again = |number| run(number, plan.clone());
 
     let checker = Checker::new(&plan, &history);
     let mut violations = checker.check();
     violations.extend(checker.check_planned_changes(|| run_plan(seed, plan.without_events())));
-    violations.extend(
-        checker.check_against_plain(run_plain).filter(|found| !checker.is_rare_loss(found, run_again)),
-    );
+    violations
+        .extend(checker.check_against_plain(run).filter(|found| !checker.is_rare_loss(found, run_again)));
     violations.extend(checker.check_items(|| run_plan(seed, Plan { lacks_resume: true, ..plan.clone() })));
 
     let repeat = || format!("{history:?}") == format!("{:?}", run_plan(seed, plan.clone()));

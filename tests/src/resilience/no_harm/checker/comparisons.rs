@@ -19,7 +19,7 @@ const LOSS_MAX: f64 = 0.001;
 const NOISE_SHARE: f64 = 0.02;
 /// Standard deviations of the plain run's losses, taken as a Poisson count.
 const DEVIATIONS: f64 = 3.0;
-/// The further runs before a violation. A run that loses more than each of these plain runs is significant at the level of 5 %.
+/// The further runs before a violation. By chance, one run in twenty loses more than each of them.
 const FURTHER_RUNS: u32 = 19;
 /// The number of failed calls that a violation shows.
 const EXAMPLES: usize = 3;
@@ -61,11 +61,15 @@ impl Checker<'_> {
         self.violation(CHANGE_NOTICED, &failed, 0)
     }
 
-    /// Checks that the defaults do no worse than the `plain` run. Its argument selects the random numbers and the times of the faults.
-    /// With 0, they are those of this run.
+    /// Checks that the defaults do no worse than the plain run. `run` gets a plan, and a number that selects the random numbers. With 0,
+    /// they are those of this run.
     ///
     /// One pair of runs can differ by chance, even with the same settings: each selects other workers, and so meets other faults.
-    pub(in super::super) fn check_against_plain(&self, plain: impl Fn(u32) -> History) -> Option<Violation> {
+    pub(in super::super) fn check_against_plain(
+        &self,
+        run: impl Fn(u32, Plan) -> History,
+    ) -> Option<Violation> {
+        let plain = |number| run(number, Plan { is_plain: true, ..self.plan.with_later_faults(number) });
         let violation = self.compare_losses(|| plain(0))?;
 
         let losses = |plan: &Plan, history: &History| {
@@ -74,10 +78,18 @@ impl Checker<'_> {
             [history.failed_calls().count(), avoidable.count()]
         };
         let own = losses(self.plan, self.history);
-        let loses_as_much =
-            |run| zip(losses(&self.plan.plain(run), &plain(run)), own).all(|(other, own)| other >= own);
+        let loses_as_much = |number| {
+            zip(losses(&self.plan.with_later_faults(number), &plain(number)), own)
+                .all(|(other, own)| other >= own)
+        };
 
-        let is_chance = (1..=FURTHER_RUNS).any(loses_as_much);
+        // A later fault can meet a burst. That one plain run must not excuse defaults that are worse in most pairs of runs.
+        let is_worse_again = |number: &u32| {
+            let plan = self.plan.with_later_faults(*number);
+            Checker::new(&plan, &run(*number, plan.clone())).compare_losses(|| plain(*number)).is_some()
+        };
+        let is_chance = (1..=FURTHER_RUNS).any(loses_as_much)
+            && (1..=FURTHER_RUNS).filter(is_worse_again).count() <= FURTHER_RUNS as usize / 2;
         (!self.excuse(CHANCE, is_chance)).then_some(violation)
     }
 

@@ -326,7 +326,7 @@ fn a_pause_may_end_a_connection_only_after_the_keepalive_timeout() {
         let mut script = script.call(Method::Notify, 0..lost_at, error());
         script.history.calls[0].symptom = "ConnectionLost".to_owned();
 
-        script.checker().check_against_plain(|_| History::default()).map(|found| found.harm)
+        script.checker().check_against_plain(|_, _| History::default()).map(|found| found.harm)
     };
 
     assert_eq!([6_000, 5_900, 12_100].map(harm), [None, Some(LOST_MORE), Some(LOST_MORE)]);
@@ -335,7 +335,7 @@ fn a_pause_may_end_a_connection_only_after_the_keepalive_timeout() {
 #[test]
 fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
     let harm = |losses, plain| {
-        losing(losses).checker().check_against_plain(|_| losing(plain).history).map(|found| found.harm)
+        losing(losses).checker().check_against_plain(|_, _| losing(plain).history).map(|found| found.harm)
     };
 
     assert_eq!([harm(2, 0), harm(3, 0)], [None, Some(LOST_MORE)]);
@@ -358,9 +358,22 @@ fn a_single_lost_call_is_permitted_only_if_further_runs_keep_the_share_of_the_ru
 }
 
 #[test]
+fn one_bad_plain_run_does_not_excuse_defaults_that_lose_more_in_most_runs() {
+    let harm = |worse_runs| {
+        let run = |number, plan: Plan| {
+            let loses = number == 19 || !plan.is_plain && number <= worse_runs;
+            losing(if loses { 5 } else { 0 }).history
+        };
+        losing(5).checker().check_against_plain(run).map(|found| found.harm)
+    };
+
+    assert_eq!([9, 10].map(harm), [None, Some(LOST_MORE)]);
+}
+
+#[test]
 fn a_loss_is_chance_only_if_another_plain_run_loses_as_much_without_a_fault() {
     let harm = |losses_of_third_run, symptom: &str| {
-        let plain = |run| {
+        let plain = |run, _| {
             let mut history = losing(if run == 2 { losses_of_third_run } else { 0 }).history;
             history.calls.iter_mut().for_each(|ended| symptom.clone_into(&mut ended.symptom));
             history

@@ -266,11 +266,11 @@ impl Plan {
         Self { workers: workers.collect(), faults: Vec::new(), ..self.clone() }
     }
 
-    /// Returns the plan of the plain run with this number. From the second one, the faults of a system come a little later in each.
+    /// Returns the plan of the run with this number. From the second one, the faults of a system come a little later in each.
     ///
     /// Round robin uses almost no random numbers, so all runs would otherwise have the same luck. Other plans aim their calls at the faults.
-    pub(super) fn plain(&self, run: u32) -> Self {
-        let mut plan = Self { is_plain: true, ..self.clone() };
+    pub(super) fn with_later_faults(&self, run: u32) -> Self {
+        let mut plan = self.clone();
         let delay = FAULT_DELAY_PER_RUN * run;
 
         for Fault { during, .. } in plan.faults.iter_mut().filter(|_| self.system.is_some()) {
