@@ -53,12 +53,10 @@ const CASES: [Case; 14] = [
 ///
 /// That rule permits no limit before a line loses calls. Until that line has drained, its work is partly lost, and it has calls of all
 /// callers. It also keeps a queue in its order while that fits the timeout. Calls of 2 ms fill the connections. Many of them are then lost
-/// in their client, where the workers do not see them. After a kill, about every third seed keeps a long queue.
-const KNOWN_MISSES: [(Case, u64, Goal); 6] = [
+/// in their client, where the workers do not see them.
+const KNOWN_MISSES: [(Case, u64, Goal); 4] = [
     (Case::Overload(1.2), 50, Goal::UsefulWork),
     (Case::Flood, 50, Goal::Protected),
-    (Case::Kill, 50, Goal::Median),
-    (Case::Kill, 50, Goal::Recovery),
     (Case::Overload(2.0), 2, Goal::Median),
     (Case::Overload(2.0), 2, Goal::Recovery),
 ];

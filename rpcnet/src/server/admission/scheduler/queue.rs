@@ -108,11 +108,11 @@ impl Queue {
     }
 
     /// Returns the number of calls that would start before this one, or `None` if its flow is being shed.
-    pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, call_time: Duration) -> Option<usize> {
-        self.review_overload(now, call_time);
+    pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, pace: Pace) -> Option<usize> {
+        self.review_overload(now, pace.call_time);
 
-        let is_shed = self.is_shed(&Waiter::new(now, *call));
-        (!is_shed).then(|| self.len().min((self.flow_len(call) + 1) * self.order.len()))
+        let waiter = Waiter::new(now, *call);
+        (!self.is_shed(&waiter)).then(|| self.position(now, &waiter, pace))
     }
 
     pub(super) fn push(&mut self, now: Instant, ticket: Ticket, call: Call, call_time: Duration) {
@@ -120,7 +120,7 @@ impl Queue {
         self.remove_idle_flows();
 
         let waiter = Waiter::new(now, call);
-        let is_outranked = self.order.values().next().is_some_and(|(first, _)| *first > call.precedence());
+        let is_outranked = self.is_outranked(&call);
         let flow = self.flows.entry(call.flow()).or_default();
         flow.calls.insert((waiter.waits_since(), ticket));
 
@@ -161,13 +161,8 @@ impl Queue {
         let flow = &self.flows[&id];
         let (&(_, oldest), &(_, newest)) = flow.calls.first().zip(flow.calls.last())?;
 
-        let ratio = flow.has_lost().then(|| self.backlog_ratio(now, id, pace)).flatten();
-        let is_behind = flow.has_lost() && ratio.is_none_or(|ratio| ratio >= 1.0);
-
-        // Without further arrivals, oldest first serves more calls: the newest ones can still start when the others have expired.
-        let has_arrivals = now.saturating_duration_since(self.waiters[&newest].arrived_at) < call_time;
-        let is_flooded = has_arrivals && ratio.is_some_and(|ratio| ratio >= f64::from(TOLERANCE));
-        let next = if is_flooded || self.is_shed(&self.waiters[&newest]) { newest } else { oldest };
+        let is_behind = flow.has_lost() && self.backlog_ratio(now, id, pace).is_none_or(|ratio| ratio >= 1.0);
+        let next = if self.starts_newest(now, id, pace) { newest } else { oldest };
 
         let is_tight = |ticket| {
             let waiter = &self.waiters[&ticket];
@@ -189,20 +184,20 @@ impl Queue {
         Some((ticket, Ok(self.remove(ticket)?)))
     }
 
-    /// Removes a call whose wait is over. `full` is the refusal for a call that moves on.
-    pub(super) fn pop_due(
-        &mut self,
-        now: Instant,
-        call_time: Duration,
-        full: Refusal,
-    ) -> Option<(Ticket, Refusal)> {
+    /// Removes a call whose wait is over. If its client can search again, returns the number of calls that were ahead of it.
+    pub(super) fn pop_due(&mut self, now: Instant, pace: Pace) -> Option<(Ticket, Result<usize, Refusal>)> {
+        let call_time = pace.call_time;
         self.review_overload(now, call_time);
 
         loop {
             let (_, ticket) = *self.timers.first().filter(|(at, _)| *at <= now)?;
             match self.due(ticket, call_time) {
-                Some((at, refusal)) if at <= now => {
-                    return Some((ticket, self.refuse(now, ticket, refusal.unwrap_or(full), call_time)));
+                Some((at, Some(refusal))) if at <= now => {
+                    return Some((ticket, Err(self.refuse(now, ticket, refusal, call_time))));
+                }
+                Some((at, None)) if at <= now => {
+                    let waiter = self.remove(ticket)?;
+                    return Some((ticket, Ok(self.position(now, &waiter, pace))));
                 }
                 _ => self.set_timer(ticket, call_time),
             }
@@ -249,6 +244,48 @@ impl Queue {
         }
     }
 
+    /// Returns whether the newest call of a flow starts first.
+    fn starts_newest(&self, now: Instant, id: FlowId, pace: Pace) -> bool {
+        let flow = self.flows.get(&id).filter(|flow| flow.has_lost());
+        let Some((_, ticket)) = flow.and_then(|flow| flow.calls.last()) else { return false };
+        let newest = &self.waiters[ticket];
+
+        // Without further arrivals, oldest first serves more calls: the newest ones can still start when the others have expired.
+        let has_arrivals = now.saturating_duration_since(newest.arrived_at) < pace.call_time;
+        self.is_shed(newest)
+            || has_arrivals
+                && self.backlog_ratio(now, id, pace).is_some_and(|ratio| ratio >= f64::from(TOLERANCE))
+    }
+
+    /// Estimates the number of calls that would start before one that is not in the queue.
+    ///
+    /// A call usually passes the younger ones of its flow. If its client compared the ends of the queues, it could expire in one of them while
+    /// another server starts younger calls.
+    fn position(&self, now: Instant, waiter: &Waiter, pace: Pace) -> usize {
+        /// Bounds the time under the lock. A call behind this many counts as the last one, until it has advanced.
+        const COUNTED_CALLS_MAX: usize = 256;
+
+        let id = waiter.call.flow();
+        let flow_len = self.flow_len(&waiter.call);
+        let older = self.flows.get(&id).map_or(0, |flow| {
+            flow.calls.range(..=(waiter.waits_since(), Ticket::MAX)).take(COUNTED_CALLS_MAX).count()
+        });
+
+        let is_last = older == COUNTED_CALLS_MAX || self.starts_newest(now, id, pace);
+        let ahead_in_flow = if is_last { flow_len } else { older };
+
+        let position_max = self.len() - flow_len + ahead_in_flow;
+        if self.is_outranked(&waiter.call) {
+            return position_max;
+        }
+        position_max.min((ahead_in_flow + 1) * self.order.len())
+    }
+
+    /// Returns whether a call gets no turn, because one of a higher precedence waits.
+    fn is_outranked(&self, call: &Call) -> bool {
+        self.order.values().next().is_some_and(|(first, _)| *first > call.precedence())
+    }
+
     /// Returns whether a call has the short wait now.
     fn is_shed(&self, waiter: &Waiter) -> bool {
         let Some((overload, timeout)) = self.overload.as_ref().zip(waiter.timeout()) else { return false };
@@ -256,7 +293,7 @@ impl Queue {
             && self.flows.get(&waiter.call.flow()).is_some_and(Flow::has_lost)
     }
 
-    /// Returns the time that the next flow needs at the current throughput, as a multiple of the time that its newest call can wait.
+    /// Returns the time that a flow needs at the current throughput, as a multiple of the time that its newest call can wait.
     fn backlog_ratio(&self, now: Instant, id: FlowId, pace: Pace) -> Option<f64> {
         let flow = &self.flows[&id];
         let calls_max = pace.throughput? * self.wait_left(now, flow, pace.call_time)?.as_secs_f64();

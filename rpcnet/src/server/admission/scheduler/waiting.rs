@@ -16,8 +16,7 @@ impl Scheduler {
         // Another worker can have room. A call keeps its place in any queue, but would be the last one in a line.
         let wait_in_line = self.wait_in_line(now, method, !call.waited.is_zero());
         if wait_in_line.is_some() && call.wait_max == Some(Duration::ZERO) {
-            let expected_wait = wait_in_line.map(|wait| wait.saturating_add(call.waited));
-            self.refuse(method, ticket, Refusal::Full { expected_wait });
+            self.refuse(method, ticket, Refusal::Full { expected_wait: wait_in_line });
             return ticket;
         }
         if let Some(run) = self.try_start(now, method, call.deadline, call.waited) {
@@ -72,7 +71,7 @@ impl Scheduler {
 
         // A call that an automatic limit holds back takes the place that it would have had among the running ones.
         let Ceilings { running_max, queued_max, .. } = self.ceilings;
-        let call_time = self.methods[index].call_time();
+        let pace = self.methods[index].pace();
         let are_slots_full = self.is_queue_of_slots_full(now, index, call);
         let is_queue_full =
             are_slots_full || self.running + self.queued >= running_max.saturating_add(queued_max);
@@ -80,12 +79,12 @@ impl Scheduler {
         let displaced = is_queue_full.then(|| self.find_displaceable(index, call, are_slots_full));
         let queue = &mut self.methods[index].queue;
         if displaced == Some(None) {
-            queue.handle_overflow(now, call, call_time);
+            queue.handle_overflow(now, call, pace.call_time);
             return Some(Refusal::QueueFull);
         }
 
         if call.wait_max == Some(Duration::ZERO) {
-            let calls_ahead = queue.calls_ahead(now, call, call_time);
+            let calls_ahead = queue.calls_ahead(now, call, pace);
             return Some(Refusal::Full {
                 expected_wait: calls_ahead.map(|calls| self.expected_wait(index, calls)),
             });
@@ -168,13 +167,12 @@ impl Scheduler {
     }
 
     fn refuse_due(&mut self, now: Instant, index: usize) {
-        loop {
-            let full = Refusal::Full {
-                expected_wait: Some(self.expected_wait(index, self.methods[index].queue.len())),
-            };
-            let call_time = self.methods[index].call_time();
-            let Some((ticket, refusal)) = self.methods[index].queue.pop_due(now, call_time, full) else {
-                return;
+        let pace = self.methods[index].pace();
+
+        while let Some((ticket, calls_ahead)) = self.methods[index].queue.pop_due(now, pace) {
+            let refusal = match calls_ahead {
+                Ok(calls) => Refusal::Full { expected_wait: Some(self.expected_wait(index, calls)) },
+                Err(refusal) => refusal,
             };
 
             self.refuse(index, ticket, refusal);

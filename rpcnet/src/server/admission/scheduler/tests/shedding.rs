@@ -542,9 +542,9 @@ fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
 }
 
 #[test]
-fn a_call_from_a_full_worker_gets_the_wait_of_an_unproven_line_and_the_wait_that_it_would_lose() {
-    assert_eq!(waits_after(&[(40, 0)], 1), [None, Some(137)]);
-    assert_eq!(waits_after(&[(500, 8)], 1), [None, Some(589)]);
+fn a_call_from_a_full_worker_gets_the_wait_of_an_unproven_line() {
+    assert_eq!(waits_after(&[(40, 0)], 1), [None, Some(37)]);
+    assert_eq!(waits_after(&[(500, 8)], 1), [None, Some(489)]);
 }
 
 #[test]
