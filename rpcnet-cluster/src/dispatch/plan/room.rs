@@ -305,7 +305,7 @@ impl RoomSearch {
 
         others()
             .filter(is_untried)
-            .filter(|index| is_last_resort(now, call, available.workers[*index], wait))
+            .filter(|index| is_last_resort(now, call, available.workers[*index], wait, self.waited(now)))
             .collect()
     }
 }
@@ -315,13 +315,17 @@ fn can_search(call: &Call<'_>) -> bool {
     call.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream) && call.affinity().is_none()
 }
 
-/// Returns whether a worker that normally gets no calls is better than this wait.
-fn is_last_resort(now: Instant, call: &Call<'_>, worker: &Worker, wait: Duration) -> bool {
+/// Returns whether a worker that normally gets no calls is better than a further `wait`.
+fn is_last_resort(now: Instant, call: &Call<'_>, worker: &Worker, wait: Duration, waited: Duration) -> bool {
+    /// A call keeps this part of its past wait for its run, whose duration the client does not know. In an overload, the queue would
+    /// otherwise grow until each call starts too late.
+    const RUN_TIME_DIVISOR: u32 = 10;
+
     let status = worker.endpoint_status(now, Some(call.health_key()));
     let time_left = call.time_left(now);
 
     match status.standing() {
-        Standing::Ejected => wait >= time_left,
+        Standing::Ejected => wait >= time_left.saturating_sub(waited / RUN_TIME_DIVISOR),
         Standing::NotReady => wait >= (time_left / 10).min(WAIT_RANGE.1),
         _ => false,
     }

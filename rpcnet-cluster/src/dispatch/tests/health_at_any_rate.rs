@@ -230,6 +230,13 @@ async fn ejected_workers_get_only_the_calls_that_the_last_one_has_no_room_for() 
     // The third worker serves 80 calls per second.
     assert_eq!(run_calls(&client, "book", 200, 5).await, [Some(3); 200], "a burst that fits its deadline");
 
+    let hurried = client.with(CallOptions::new().timeout(ms(3_000)));
+    assert_eq!(
+        run_calls(&hurried, "book", 200, 1).await,
+        [Some(3); 200],
+        "a burst that needs most of its time"
+    );
+
     let results = run_calls(&client.with(CallOptions::new().timeout(ms(2_000))), "book", 2_000, 6).await;
     let (failed, third) = (count(&results, None), count(&results, Some(3)));
     assert!(failed <= 20 && third >= 900, "{failed} calls failed, and the third worker served {third}");
