@@ -331,7 +331,11 @@ fn print_report(worker: &str, checks: &[Check], problems: &[Problem]) {
     if problems.is_empty() {
         output::blank_line();
         let is_measured = checks.iter().any(|check| check.name == "calls" && check.passed.is_some());
-        let caveat = if is_measured { "" } else { ", but its calls are not measured" };
+        let caveat = if is_measured {
+            ""
+        } else {
+            ", but its calls are not measured. Clients avoid a broken worker: test it with `rpcnet call --worker`"
+        };
         output::line([plain(format_args!("No problem found with {worker}{caveat}."))]);
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn command() -> Command {
         .after_help(HELP)
         .args(invocation::arguments())
         .arg(arg!(--all "Calls every worker that has the service").conflicts_with("worker"))
-        .arg(arg!(--"request-id" <UUID> "The id of a keyed call; repeat it to retry safely [default: a new one]").value_parser(value_parser!(Uuid)))
+        .arg(arg!(--"request-id" <UUID> "The id of a keyed call; a repeat runs nothing while the record of the call exists [default: a new one]").value_parser(value_parser!(Uuid)))
         .arg(arg!(-v --verbose "Prints each attempt to standard error"))
         .args(cluster::arguments())
 }
@@ -216,7 +216,9 @@ impl Call<'_> {
             (_, Some(id)) => (
                 Ending::MayHaveRun,
                 None,
-                format!("The method may have run. To retry safely, add --request-id {id}"),
+                format!(
+                    "The method may have run. While its record exists, a retry does not run it again if you add --request-id {id}"
+                ),
             ),
             (_, None) => (Ending::MayHaveRun, None, "The method may have run.".to_owned()),
         };
