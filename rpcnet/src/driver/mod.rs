@@ -352,11 +352,12 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
     fn handle_transport_closed(&mut self, error: Option<io::Error>) {
         let mut state = self.shared.lock();
 
-        // A peer that closes without reading the hello causes a reset, as a proxy without a backend does. A resumable stream would
+        // A proxy without a backend closes before the hello, and each transport reports this in its own way. A resumable stream would
         // treat an error in the handshake as a rejected certificate, and give up.
         let is_plain_close = |error: &io::Error| {
+            use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
             state.connection.is_handshaking()
-                && matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+                && matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset)
         };
         let error = error.filter(|error| !is_plain_close(error)).map(|error| error.to_string());
 

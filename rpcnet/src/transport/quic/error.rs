@@ -5,6 +5,7 @@ use std::{fmt::Display, io, io::ErrorKind};
 use quinn::{ConnectionError, TransportErrorCode};
 use rustls::AlertDescription;
 
+use super::stream::CLOSE_REJECTED;
 use crate::transport::tls;
 
 /// Converts an error of quinn into one with the peer, the reason and a fix.
@@ -47,6 +48,9 @@ fn describe(error: ConnectionError) -> (ErrorKind, String) {
             Some(_) => (ErrorKind::PermissionDenied, error.reason),
             None => (ErrorKind::InvalidData, error.to_string()),
         },
+        ConnectionError::ApplicationClosed(close) if close.error_code == CLOSE_REJECTED => {
+            (ErrorKind::PermissionDenied, String::from_utf8_lossy(&close.reason).into_owned())
+        }
         ConnectionError::ApplicationClosed(close) if close.reason.is_empty() => {
             (ErrorKind::ConnectionAborted, "the peer closed the connection".into())
         }

@@ -215,9 +215,10 @@ async fn the_server_rejects_a_stream_with_another_preamble_and_sends_the_reason(
     let connection = RawClient::new(&tls, |_| ()).connect(addr).await;
     let (mut send, _recv) = connection.open_bi().await.expect("the server allows one stream");
     send.write_all(b"GET /").await.expect("the server is connected");
-    let error = error::explain(connection.closed().await, "server").to_string();
+    let error = error::explain(connection.closed().await, "server");
+    assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied);
     assert_eq!(
-        error,
+        error.to_string(),
         "QUIC connection with server failed: the client's stream starts with byte 71, expected 1"
     );
 }

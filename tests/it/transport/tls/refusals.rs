@@ -1,9 +1,18 @@
 //! Rejected peers and invalid certificates. The server keeps serving other clients.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    future::poll_fn,
+    time::{Duration, SystemTime},
+};
 
-use rpcnet::transport::{Tcp, Transport, memory::MemoryHost, tls::TlsError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use rpcnet::{
+    CloseReason, ConnectError,
+    transport::{Tcp, Transport, memory::MemoryHost, tls::TlsError},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::timeout,
+};
 
 use super::*;
 
@@ -256,4 +265,27 @@ async fn reports_the_source_of_an_invalid_certificate() {
         error.starts_with("the given text does not contain a valid certificate in PEM format"),
         "{error}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_end_without_close_notify_before_the_hello_is_no_rejection() {
+    let fixture = TlsTestNetwork::new();
+    let tls = fixture.tls_builder(1, &[SERVER_NAME]).build().unwrap();
+    let mut server = tls.listen(&"10.0.0.1:7000".into()).await.unwrap();
+    let mut proxy = fixture.network.host([10, 0, 0, 1]).listen(&"10.0.0.1:7001".into()).await.unwrap();
+    let (server_address, proxy_address) = (server.address(), proxy.address().socket_addr().unwrap());
+
+    let relay = async {
+        let mut client = poll_fn(|cx| proxy.poll_accept(cx)).await.unwrap().stream;
+        let mut backend = fixture.network.host([10, 0, 0, 1]).connect(&server_address).await.unwrap();
+        let copy = tokio::io::copy_bidirectional(&mut client, &mut backend);
+        timeout(Duration::from_secs(1), copy).await.unwrap_err();
+    };
+    let accept = poll_fn(|cx| server.poll_accept(cx));
+    let connect = connect(proxy_address, fixture.tls_builder(2, &["spiffe://prod/x"]));
+
+    let ((), accepted, result) = tokio::join!(relay, accept, connect);
+    accepted.unwrap();
+    let error = result.map(drop).unwrap_err();
+    assert!(matches!(error, ConnectError::Handshake { reason: CloseReason::PeerClosed, .. }), "{error}");
 }
