@@ -66,6 +66,14 @@ impl HealthTracker {
         }
     }
 
+    /// Records the result of an operation that only reads. Its success does not show that the store accepts writes.
+    pub(super) fn record_read<T>(&self, result: &Result<T, StoreError>) {
+        match result {
+            Ok(_) | Err(StoreError::Fenced) => {}
+            Err(error) => self.record_failure(error),
+        }
+    }
+
     fn record_failure(&self, error: &StoreError) {
         let mut state = self.0.lock();
         state.failed_operation = Some((Instant::now(), error.clone()));

@@ -193,7 +193,10 @@ impl HeldClaim {
     async fn read_commit(&self, has_succeeded: bool) -> Option<RequestOutcome> {
         let started_at = Instant::now();
         loop {
-            match self.store.committed_outcome(self.record, self.fence).await {
+            let committed = self.store.committed_outcome(self.record, self.fence).await;
+            self.cache.store_health.record_read(&committed);
+
+            match committed {
                 Err(StoreError::Fenced) => return Some(RequestOutcome::Unknown),
                 Ok(Some(RequestOutcome::Unknown)) | Err(_) if has_succeeded => return None,
                 Ok(outcome) => return outcome,
