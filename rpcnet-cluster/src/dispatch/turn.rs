@@ -175,7 +175,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Returns whether a note names a worker that has not replied. It can have run the request.
-    pub(super) fn names_unreached_worker(&self) -> bool {
+    fn names_unreached_worker(&self) -> bool {
         self.named.iter().any(|name| self.reached.iter().all(|id| name_of(*id) != *name))
     }
 
@@ -234,8 +234,11 @@ impl<'a> Turn<'a> {
     }
 
     /// Ends a turn in which no worker that accepts the call has had the record.
-    pub(super) fn end(&self, snapshot: &Snapshot) -> TurnEnd {
-        if self.has_hidden_record || self.names_unknown_worker(snapshot) {
+    pub(super) fn end(&self, snapshot: &Snapshot, is_pinned: bool) -> TurnEnd {
+        // The outcome of a pinned call is already unknown, so it loses nothing if a departed or silent worker counts too.
+        let may_have_run =
+            if is_pinned { self.names_unreached_worker() } else { self.names_unknown_worker(snapshot) };
+        if self.has_hidden_record || may_have_run {
             return TurnEnd::Untraceable;
         }
         // The call of another turn can be on its way to a worker that has omitted its note.

@@ -157,11 +157,8 @@ impl<'a> HandoverRun<'a> {
             }
         }
 
-        // The outcome of a pinned call is already unknown, which is better than a second run.
-        if self.plan.schedule().pinned_to().is_some() && state.names_unreached_worker() {
-            return Ok(TurnEnd::Untraceable);
-        }
-        Ok(state.end(&self.call.shared.registry.snapshot()))
+        let is_pinned = self.plan.schedule().pinned_to().is_some();
+        Ok(state.end(&self.call.shared.registry.snapshot(), is_pinned))
     }
 
     /// Ends the backoff of the workers that a note can name. Another client can have reached them since this one last tried.

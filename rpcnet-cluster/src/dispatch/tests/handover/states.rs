@@ -204,7 +204,7 @@ impl Machines {
             return Decision::Continue(Stage::Asking(due));
         }
 
-        match end.unwrap_or_else(|| turn.end(&self.snapshot)) {
+        match end.unwrap_or_else(|| turn.end(&self.snapshot, false)) {
             TurnEnd::Released { .. } => Decision::Continue(Stage::Sending(target)),
             TurnEnd::Lost(_) => Decision::Restart,
             _ => panic!("the call fails after {replies:?}"),
