@@ -26,6 +26,8 @@ pub(super) struct AttemptLog {
     wait_time: Duration,
     /// The workers that have replied to an attempt with a note, and their notes. It has the same limit as `attempts`.
     pub(super) notes: Vec<(NodeId, HandoverNote)>,
+    /// Whether an attempt has met a note since the last handover.
+    pub(super) has_new_note: bool,
     /// Whether a worker has left the call to the worker of this process.
     pub(super) runs_at_port: bool,
 }
@@ -40,6 +42,7 @@ impl AttemptLog {
             failure_count: 0,
             wait_time: Duration::ZERO,
             notes: Vec::new(),
+            has_new_note: false,
             runs_at_port: false,
         }
     }
@@ -79,6 +82,7 @@ impl AttemptLog {
     pub(super) fn add_note(&mut self, worker: NodeId, note: HandoverNote) {
         self.notes.truncate(CallReport::ATTEMPTS_MAX - 1);
         self.notes.push((worker, note));
+        self.has_new_note = true;
     }
 
     /// Adds a time without a running attempt.

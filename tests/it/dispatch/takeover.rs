@@ -8,9 +8,15 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::{Reason, ServerBuilder, Status, layer::AuthorizeLayer, prelude::*};
-use rpcnet_cluster::LoadBalancing;
-use tokio::time::{Instant, sleep};
+use rpcnet::{
+    Channel, Codec, Reason, Request, ServerBuilder, Status,
+    layer::AuthorizeLayer,
+    prelude::*,
+    private::{FailureKind, Handover, HandoverStep},
+};
+use rpcnet_cluster::{LoadBalancing, testkit::TestNode};
+use rpcnet_tests::resilience::orders::MemoryDatabase;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ComputeCluster, ms};
 use crate::keyed::shared_store::SharedStore;
@@ -128,4 +134,35 @@ async fn a_rejected_takeover_is_repeated() {
 
     let (result, elapsed) = with_pause(&fixture, client(&fixture, 3).render(Uuid::from_u128(1), false)).await;
     assert!(result.is_ok() && elapsed < PAUSE, "{result:?} after {elapsed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_takeover_runs_at_a_worker_that_has_released_the_request_id() {
+    let store = MemoryDatabase::default();
+    let serve = |server: ServerBuilder| server.service(ReportsServer::new(Printer)).store(store.clone());
+    let fixture = ComputeCluster::with_settings(2, LoadBalancing::Random, |node| node, serve).await;
+    let (reports, id) = (client(&fixture, 3), Uuid::from_u128(1));
+    reports.send(Uuid::from_u128(2)).await.unwrap();
+
+    let move_elsewhere = async {
+        sleep(ms(100)).await;
+        let idle = fixture.gateway.registry().workers().into_iter().find(|worker| worker.in_flight() == 0);
+        let idle = idle.unwrap();
+        fixture.workers.iter().find(|worker| worker.label() == &*idle.label).unwrap().resume();
+
+        let mut query =
+            Request::untyped("Reports/render", [Codec::JSON_PREFIX, b"[false]"].concat(), CallOptions::new());
+        query.request_id = Some(id);
+        let step = HandoverStep::Query { target: 1, is_note_optional: false };
+
+        let host = fixture.cluster.network().host(fixture.gateway.ip());
+        let channel = Channel::builder(idle.addr).transport(host).connect().await.unwrap();
+        let failure = channel.invoke_attempt(query, Handover { turn: 1, step }.into()).await.unwrap_err();
+        assert!(matches!(failure.kind, FailureKind::Note(_)), "{failure:?}");
+    };
+
+    // The first worker stays paused, and so does not claim the record.
+    fixture.workers.iter().for_each(TestNode::pause);
+    let (result, ()) = tokio::join!(timeout(PAUSE, reports.render(id, false)), move_elsewhere);
+    result.expect_err("the call must wait for the paused worker");
 }

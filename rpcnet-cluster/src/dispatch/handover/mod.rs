@@ -65,7 +65,7 @@ impl<'a> HandoverRun<'a> {
         let mut turn =
             turn_after(self.notes().map(|(_, note)| note.turn).fold(self.plan.past_turns.last, u64::max));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
-        if self.plan.schedule().pinned_to() == Some(target.instance()) && !self.plan.has_lost_turn() {
+        if self.plan.schedule().pinned_to() == Some(target.instance()) && !self.plan.log().has_new_note {
             return Ok(Release::to_record(target, turn));
         }
 

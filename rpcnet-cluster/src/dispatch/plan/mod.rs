@@ -44,7 +44,7 @@ pub(super) struct Plan<'a> {
     last_failure: Option<Status>,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     not_executed_error: Option<Box<Response>>,
-    /// The turn in which a keyed call may run. A note ends it.
+    /// The turn in which a keyed call may run. A takeover needs it also after a note, because a worker can ignore notes without one.
     handover: Option<Handover>,
     /// The longest burst that the first attempt can join.
     burst_length: u32,
@@ -225,11 +225,6 @@ impl<'a> Plan<'a> {
         self.room.take_last_full() != Some(target.instance()) && self.call.request.request_id.is_some()
     }
 
-    /// Returns whether an attempt has met a note since the last handover.
-    pub(super) fn has_lost_turn(&self) -> bool {
-        self.handover.is_none() && !self.log.notes.is_empty()
-    }
-
     /// Starts the attempt that the handover to `target` has permitted.
     pub(super) fn handle_released(&mut self, now: Instant, target: &Endpoint, release: &Release) -> Attempt {
         /// Older than the attempts that this client has tracked, so that the attempt is marked as sent to another worker.
@@ -246,6 +241,7 @@ impl<'a> Plan<'a> {
             }
             None => {}
         }
+        self.log.has_new_note = false;
         self.past_turns.last = release.turn;
         self.past_turns.asked.extend(&release.asked);
 
@@ -408,7 +404,6 @@ impl<'a> Plan<'a> {
         match failure.kind {
             FailureKind::Note(note) => {
                 self.log.add_note(attempt.endpoint.instance().id, note);
-                self.handover = None;
 
                 // A note shows nothing about the worker. A pinned call stays there, because no other worker runs its retry.
                 self.schedule.take_back(attempt.endpoint.instance());
