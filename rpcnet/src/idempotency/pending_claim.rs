@@ -100,7 +100,7 @@ impl IdempotencyCache {
     }
 
     /// Logs and counts an error of the store that rejects a call, and returns the status for that call.
-    pub(super) fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
+    fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
         if let Some(suppressed) = warning_due("failed look-up", "") {
             tracing::warn!(%error, suppressed, "keyed call rejected: cannot look up its record");
         }

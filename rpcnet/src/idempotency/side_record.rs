@@ -5,6 +5,7 @@ use super::{
     key::RequestKey,
     outcome::RequestOutcome,
     pending_claim::now,
+    statuses,
     store::{Claim, ClaimResult},
 };
 use crate::base::{Executed, Status};
@@ -46,6 +47,9 @@ impl IdempotencyCache {
             }
             found => found.map(Some),
         };
-        found.map_err(|error| self.handle_store_error(&error, Executed::No))
+        found.map_err(|error| {
+            self.store_health.report_error(&error);
+            statuses::records_unavailable(&error, Executed::No, self.is_shared())
+        })
     }
 }

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::store::{RecordStore, StoreError};
+use crate::base::log_limit::warning_due;
 
 /// The pause between two checks of a store, unless its claims are renewed more often.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,12 +67,12 @@ impl HealthTracker {
         }
     }
 
-    /// Records the result of an operation that only reads. Its success does not show that the store accepts writes.
-    pub(super) fn record_read<T>(&self, result: &Result<T, StoreError>) {
-        match result {
-            Ok(_) | Err(StoreError::Fenced) => {}
-            Err(error) => self.record_failure(error),
+    /// Logs and records the error of an operation that has no warning of its own.
+    pub(super) fn report_error(&self, error: &StoreError) {
+        if let Some(suppressed) = warning_due("failed store operation", "") {
+            tracing::warn!(%error, suppressed, "an operation of the request store has failed");
         }
+        self.record_write(&Err(error.clone()));
     }
 
     fn record_failure(&self, error: &StoreError) {

@@ -194,7 +194,11 @@ impl HeldClaim {
         let started_at = Instant::now();
         loop {
             let committed = self.store.committed_outcome(self.record, self.fence).await;
-            self.cache.store_health.record_read(&committed);
+            if let Err(error) = &committed
+                && !matches!(error, StoreError::Fenced)
+            {
+                self.cache.store_health.report_error(error);
+            }
 
             match committed {
                 Err(StoreError::Fenced) => return Some(RequestOutcome::Unknown),
