@@ -192,3 +192,10 @@ impl TestServer {
 pub(crate) async fn wait_for_delivery() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
+
+/// Sets the subscriber of this thread until the result is dropped.
+pub(crate) fn set_subscriber(subscriber: impl tracing::Subscriber + Clone + Send + Sync) -> impl Sized {
+    // With only one subscriber, `tracing` would disable each event and span that another test reaches first.
+    let second = tracing::Dispatch::new(subscriber.clone());
+    (second, tracing::subscriber::set_default(subscriber))
+}

@@ -164,7 +164,7 @@ async fn the_dashboard_shows_why_a_worker_gets_no_calls() {
     worker(&cluster, "b").start().await;
     cluster.converged().await;
     let warnings = WarningRecorder::default();
-    let _guard = tracing::subscriber::set_default(warnings.clone());
+    let _guard = crate::test_server::set_subscriber(warnings.clone());
     let client = ResilientClient::new(gateway.registry()).with(CallOptions::new().idempotent(true));
     for _ in 0..60 {
         client.call("work", vec![0]).await.expect("the other worker responds");

@@ -73,7 +73,7 @@ fn echo_server() -> rpcnet::ServerBuilder {
 #[tokio::test(start_paused = true)]
 async fn a_connection_without_data_is_logged_at_the_level_debug_only() {
     let events = EventRecorder::default();
-    let _guard = tracing::subscriber::set_default(events.clone());
+    let _guard = crate::test_server::set_subscriber(events.clone());
     let network = MemoryNetwork::new(1);
     let (server_host, client_host) = (network.host([10, 0, 0, 1]), network.host([10, 0, 0, 2]));
     let authority = CertificateAuthority::new().unwrap();
@@ -110,7 +110,7 @@ async fn a_connection_without_data_is_logged_at_the_level_debug_only() {
 #[tokio::test(start_paused = true)]
 async fn the_connections_of_a_dropped_server_are_logged_at_the_level_debug_only() {
     let events = EventRecorder::default();
-    let _guard = tracing::subscriber::set_default(events.clone());
+    let _guard = crate::test_server::set_subscriber(events.clone());
     let network = MemoryNetwork::new(1);
     let server = echo_server().transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:1").await.unwrap();
     let channel = Channel::builder(server.local_addr()).transport(network.host([10, 0, 0, 2]));
@@ -124,7 +124,7 @@ async fn the_connections_of_a_dropped_server_are_logged_at_the_level_debug_only(
 #[tokio::test(start_paused = true)]
 async fn the_start_and_the_end_of_a_connection_are_logged_once() {
     let events = EventRecorder::default();
-    let _guard = tracing::subscriber::set_default(events.clone());
+    let _guard = crate::test_server::set_subscriber(events.clone());
     let test_server = TestServer::new().await;
     let channel = Channel::builder(test_server.addr)
         .transport(test_server.client_host.clone())

@@ -238,9 +238,7 @@ async fn only_a_shared_store_keeps_the_results_of_a_worker_that_restarts() {
 #[tokio::test(start_paused = true)]
 async fn each_worker_warns_once_if_it_records_keyed_calls_in_memory() {
     let warnings = WarningRecorder::default();
-    // With only one subscriber, `tracing` would disable the warning if another test reaches it first.
-    let _second_subscriber = tracing::Dispatch::new(WarningRecorder::default());
-    let _guard = tracing::subscriber::set_default(warnings.clone());
+    let _guard = crate::test_server::set_subscriber(warnings.clone());
     for (store, expected) in [(Some(Arc::default()), 0), (None, 3)] {
         let payments = PaymentsCluster::with_store(store).await;
         for id in 1..=40 {

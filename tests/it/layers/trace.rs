@@ -74,7 +74,7 @@ impl SpanRecorder {
 #[tokio::test(start_paused = true)]
 async fn records_the_outcome_of_each_call_in_its_span() {
     let spans = SpanRecorder::default();
-    let _guard = tracing::subscriber::set_default(spans.clone());
+    let _guard = crate::test_server::set_subscriber(spans.clone());
     let layers = || ServiceBuilder::new().layer(TraceLayer::new()).timeout(ms(50));
     let test_server = TestServer::with_settings(|server| server.layer(layers())).await;
     let bench = BenchClient::new(test_server.channel().await.layer(TraceLayer::new()));
@@ -130,7 +130,7 @@ async fn a_search_for_a_free_worker_marks_no_span_as_failed() {
     cluster.converged().await;
 
     let spans = SpanRecorder::default();
-    let _guard = tracing::subscriber::set_default(spans.clone());
+    let _guard = crate::test_server::set_subscriber(spans.clone());
     let client = ResilientClient::new(gateway.registry());
     futures_util::future::try_join_all((0..4).map(|_| client.call("work", ""))).await.unwrap();
 
