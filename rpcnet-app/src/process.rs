@@ -2,7 +2,8 @@
 
 use std::io::{self, IsTerminal};
 
-use tracing::{Subscriber, subscriber::NoSubscriber};
+use rpcnet::private::has_subscriber;
+use tracing::Subscriber;
 use tracing_subscriber::{EnvFilter, Layer, filter::LevelFilter, prelude::*, registry::LookupSpan};
 
 /// The maximum length of the label of a node.
@@ -44,11 +45,6 @@ pub(crate) fn install_test_subscriber() {
         let logs = tracing_subscriber::fmt().with_env_filter(log_filter()).with_test_writer();
         let _ = logs.without_time().with_ansi(false).try_init();
     }
-}
-
-/// `has_been_set` of tracing stays true after a temporary subscriber, such as the one with which `PostgresStore` reads its URL.
-fn has_subscriber() -> bool {
-    tracing::dispatcher::get_default(|current| !current.is::<NoSubscriber>())
 }
 
 fn logs<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {

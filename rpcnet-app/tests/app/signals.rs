@@ -9,6 +9,7 @@ use std::{
 use rpcnet::prelude::*;
 use rpcnet_app::App;
 use rpcnet_cluster::NodeState;
+use rpcnet_postgres::{PostgresSettings, PostgresStore};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::*;
@@ -33,9 +34,15 @@ impl Reports for Renderer {
 #[ignore = "other tests start it as a process"]
 async fn program() {
     let Ok(kind) = std::env::var("TEST_PROGRAM") else { return };
-    if kind == "logging" {
-        tracing::subscriber::with_default(tracing::subscriber::NoSubscriber::new(), || {});
+    if kind == "store_first" || kind == "muted" {
+        let folder = tempfile::tempdir().unwrap();
+        let url = format!("postgres://bank@localhost/bank?host={}", folder.path().display());
+
+        let muted = (kind == "muted").then(|| tracing::dispatcher::set_default(&tracing::Dispatch::none()));
+        PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap_err();
         let _app = App::from_env().unwrap().bind().await.unwrap();
+
+        drop(muted);
         return tracing::info!("an event of the program");
     }
 
@@ -60,13 +67,16 @@ async fn program() {
 }
 
 #[test]
-fn an_app_prints_logs_after_a_library_has_used_a_temporary_subscriber() {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["signals::program", "--exact", "--ignored", "--nocapture"]);
-    let output = command.env_clear().env("TEST_PROGRAM", "logging").output().unwrap();
+fn an_app_prints_logs_after_a_store_has_connected_unless_the_program_has_turned_them_off() {
+    for (kind, has_logs) in [("store_first", true), ("muted", false)] {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["signals::program", "--exact", "--ignored", "--nocapture"]);
+        let output = command.env_clear().env("TEST_PROGRAM", kind).output().unwrap();
 
-    let logs = String::from_utf8_lossy(&output.stderr);
-    assert!(logs.contains("an event of the program"), "{logs}");
+        let logs = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{kind}: {logs}");
+        assert_eq!(logs.contains("an event of the program"), has_logs, "{kind}: {logs}");
+    }
 }
 
 /// A process that ends with the test, and a node that observes it.

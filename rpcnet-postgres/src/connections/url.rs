@@ -1,8 +1,7 @@
 //! Reads the URL of a database without logging its values.
 
-use rpcnet::private::StoreUrl;
+use rpcnet::private::{StoreUrl, without_logs};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
-use tracing::subscriber::{NoSubscriber, with_default};
 
 use crate::error::DatabaseError;
 
@@ -47,7 +46,7 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
     let parse_host = |host: &str| {
         // sqlx logs an unknown parameter with its value, which can be the password after a misspelled name.
         let text = url.with_base(&format!("{scheme}://{login}{}{path}", host.trim()));
-        let parsed = with_default(NoSubscriber::new(), || text.parse::<PgConnectOptions>());
+        let parsed = without_logs(|| text.parse::<PgConnectOptions>());
         let options = parsed.map_err(|_| DatabaseError::Settings)?;
 
         // sqlx always trusts the certificates of the system. As in libpq, naming them turns the verification on.

@@ -18,6 +18,7 @@ mod resume_mark;
 mod sentence;
 pub(crate) mod shard;
 mod status;
+pub(crate) mod subscriber;
 pub mod text;
 pub(crate) mod time;
 mod trace_context;
