@@ -137,9 +137,18 @@ async fn a_rejected_takeover_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_takeover_runs_at_a_worker_that_has_released_the_request_id() {
+async fn a_takeover_that_meets_a_note_is_not_repeated() {
+    let arrivals = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&arrivals);
+    let counts_arrivals = AuthorizeLayer::new(move |_| {
+        counter.fetch_add(1, Relaxed);
+        Ok(())
+    });
+
     let store = MemoryDatabase::default();
-    let serve = |server: ServerBuilder| server.service(ReportsServer::new(Printer)).store(store.clone());
+    let serve = |server: ServerBuilder| {
+        server.service(ReportsServer::new(Printer)).store(store.clone()).layer(counts_arrivals.clone())
+    };
     let fixture = ComputeCluster::with_settings(2, LoadBalancing::Random, |node| node, serve).await;
     let (reports, id) = (client(&fixture, 3), Uuid::from_u128(1));
     reports.send(Uuid::from_u128(2)).await.unwrap();
@@ -159,10 +168,12 @@ async fn no_takeover_runs_at_a_worker_that_has_released_the_request_id() {
         let channel = Channel::builder(idle.addr).transport(host).connect().await.unwrap();
         let failure = channel.invoke_attempt(query, Handover { turn: 1, step }.into()).await.unwrap_err();
         assert!(matches!(failure.kind, FailureKind::Note(_)), "{failure:?}");
+        arrivals.store(0, Relaxed);
     };
 
     // The first worker stays paused, and so does not claim the record.
     fixture.workers.iter().for_each(TestNode::pause);
     let (result, ()) = tokio::join!(timeout(PAUSE, reports.render(id, false)), move_elsewhere);
     result.expect_err("the call must wait for the paused worker");
+    assert_eq!(arrivals.load(Relaxed), 1);
 }

@@ -44,7 +44,7 @@ pub(super) struct Plan<'a> {
     last_failure: Option<Status>,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     not_executed_error: Option<Box<Response>>,
-    /// The turn in which a keyed call may run. A takeover needs it also after a note, because a worker can ignore notes without one.
+    /// The turn in which a keyed call may run.
     handover: Option<Handover>,
     /// The longest burst that the first attempt can join.
     burst_length: u32,
@@ -331,7 +331,8 @@ impl<'a> Plan<'a> {
                 && (!record.hedging.allows() || record.pressure.throttle.has_rejections(now))
                 || record.pressure.throttle.reject_probability(now) > 0.0
         });
-        if is_held_back {
+        // After a note, the request may have run elsewhere. Only a new handover can find out, and it waits for the running attempts.
+        if is_held_back || self.log.has_new_note {
             return None;
         }
 
