@@ -208,9 +208,10 @@ fn member_with_probe(now: Instant) -> (Membership, SocketAddr, Vec<u8>) {
 #[divan::bench]
 fn membership_probe_reply(bencher: Bencher<'_, '_>) {
     let now = Instant::now();
-    let (mut member, from, probe) = member_with_probe(now);
-    bencher.bench_local(|| {
-        member.handle_datagram(now, from, black_box(&probe)).expect("the bytes were just encoded");
+
+    // A member accepts each datagram only once.
+    bencher.with_inputs(|| member_with_probe(now)).bench_local_refs(|(member, from, probe)| {
+        member.handle_datagram(now, *from, black_box(probe)).expect("the bytes were just encoded");
         let mut bytes = 0;
         while let Some(output) = member.poll_output() {
             if let MembershipOutput::SendDatagram { bytes: sent, .. } = output {
