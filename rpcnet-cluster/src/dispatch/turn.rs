@@ -235,7 +235,7 @@ impl<'a> Turn<'a> {
 
     /// Ends a turn in which no worker that accepts the call has had the record.
     pub(super) fn end(&self, snapshot: &Snapshot, is_pinned: bool) -> TurnEnd {
-        // The outcome of a pinned call is already unknown, so it loses nothing if a departed or silent worker counts too.
+        // A pinned call has an unknown outcome already. It keeps that outcome instead of risking a second run.
         let may_have_run =
             if is_pinned { self.names_unreached_worker() } else { self.names_unknown_worker(snapshot) };
         if self.has_hidden_record || may_have_run {

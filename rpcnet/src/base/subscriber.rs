@@ -1,4 +1,4 @@
-//! Hides the logs of a dependency, in a way that does not count as the program's choice of a `tracing` subscriber.
+//! Hides the logs of a dependency with a temporary `tracing` subscriber, and tells that one apart from the program's own.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -74,7 +74,7 @@ pub(crate) struct IncomingCall {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// The peer closed the connection between two frames, or in any way before its hello.
+    /// The peer closed the connection between two frames. Before its hello, a reset or an abort also counts as a close.
     PeerClosed,
     /// The transport failed, or the peer closed the connection in the middle of a frame.
     TransportFailed(String),
