@@ -25,7 +25,7 @@ docs:
 # Tests the HTTP port and deploy/ with real tools, for example `just operations test_curl.py`. Without arguments, runs all files.
 operations *files:
     cargo build --package rpcnet-examples --features compute,cluster --bin compute --bin cluster
-    tests/operations/run {{files}}
+    tests/processes/operations/run {{files}}
 
 # Updates the expected compiler messages, the snapshots of generated code, and the copies of code in Markdown. Review the diff.
 bless:

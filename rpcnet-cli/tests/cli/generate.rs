@@ -1,4 +1,4 @@
-//! Runs `rpcnet generate` as a process. `tests/callers` runs the clients that it writes.
+//! Runs `rpcnet generate` as a process. `tests/languages` runs the clients that it writes.
 
 use std::{collections::BTreeMap, fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! The tiers of the chain web → checkout → shipping → currency. `tests/operations/test_page.py` starts them too.
+//! The tiers of the chain web → checkout → shipping → currency. `tests/processes/operations/test_page.py` starts them too.
 
 use std::time::Duration;
 

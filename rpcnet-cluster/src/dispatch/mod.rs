@@ -1,6 +1,6 @@
 //! Sends calls to workers: `ResilientClient` with its retries, hedges and broadcasts.
 //!
-//! The files form no cycle, and the methods of a type stand in one file. `tests/tidy` checks both.
+//! The files form no cycle, and the methods of a type stand in one file. `tests/cargo/repository/tidy` checks both.
 //!
 //! | part | modules |
 //! |---|---|

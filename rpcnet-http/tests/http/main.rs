@@ -1,4 +1,4 @@
-//! Tests of the HTTP server over real sockets. `tests/operations` of the repository uses curl, Prometheus and Chromium.
+//! Tests of the HTTP server over real sockets. `tests/processes/operations` of the repository uses curl, Prometheus and Chromium.
 
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 

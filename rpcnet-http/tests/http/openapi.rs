@@ -1,4 +1,4 @@
-//! The document `/api/openapi.json`. `tests/callers` of the repository uses it with generators and with schemathesis.
+//! The document `/api/openapi.json`. `tests/languages` of the repository uses it with generators and with schemathesis.
 
 use std::collections::BTreeMap;
 

@@ -5,11 +5,11 @@
 #![allow(dead_code, unused_imports, unexpected_cfgs, reason = "this program uses a part of the simulator")]
 
 mod released;
-mod sim;
+mod gossip;
 
 use std::{collections::BTreeMap, process::ExitCode, time::Instant};
 
-use sim::{Action, MemberVersion, ProcessConfig, ProtocolCore, RequestFailure, Rpcnet, SimulationConfig};
+use gossip::{Action, MemberVersion, ProcessConfig, ProtocolCore, RequestFailure, Rpcnet, SimulationConfig};
 
 enum Mixed {
     Current(Rpcnet),
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
         let config =
             SimulationConfig { scenario, node_count: argument(4), seed, loss: None, records_events: false };
 
-        let result = sim::run::<Mixed>(&config).expect("the scenario exists");
+        let result = gossip::run::<Mixed>(&config).expect("the scenario exists");
         has_two_majorities |= result.two_majorities > 0;
         for violation in result.violations {
             violated.entry(violation.invariant).or_default().push(seed);

@@ -28,7 +28,7 @@ pub(crate) async fn run(settings: AppBuilder) -> rpcnet::Result<()> {
         for number in 1u64.. {
             interval.tick().await;
             // The long jobs exceed the 2 s in which a draining worker still accepts calls. Both durations are at the start of a
-            // wide histogram bucket, so that delays do not change the results of `tests/operations`.
+            // wide histogram bucket, so that delays do not change the results of `tests/processes/operations`.
             jobs.spawn(run_job(compute.clone(), if number % 10 == 0 { 2600 } else { 1050 }));
             while jobs.try_join_next().is_some() {}
         }

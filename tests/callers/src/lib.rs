@@ -1,5 +1,0 @@
-//! The services that the tests of Python, TypeScript and browser clients call.
-
-pub mod payments;
-pub mod samples;
-pub mod types;

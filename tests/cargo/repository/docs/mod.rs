@@ -1,0 +1,14 @@
+//! Compares the facts in the Markdown files with the code: copies of code, links, defaults, errors and metrics.
+//!
+//! The tests read the files when they run, so a change of a page needs no new build.
+
+mod errors;
+mod guarantees;
+mod includes;
+mod markdown;
+mod metrics;
+mod plots;
+mod references;
+mod settings;
+mod svg;
+mod tutorial;

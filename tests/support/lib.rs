@@ -1,0 +1,12 @@
+//! Utilities that the tests and the test tools share.
+
+mod memory_database;
+#[cfg(target_os = "linux")]
+pub mod process;
+#[cfg(target_os = "linux")]
+pub mod redis;
+pub mod repository;
+pub mod rolling;
+pub mod secrets;
+
+pub use memory_database::MemoryDatabase;

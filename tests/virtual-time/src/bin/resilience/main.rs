@@ -1,0 +1,103 @@
+//! Measures calls under failure in virtual time:
+//! `cargo run --release -p rpcnet-simulators --bin resilience -- --scenario kill [--seed 7]`. Runs all scenarios if none is selected.
+//!
+//! `--scenario no-harm --seeds 0..2000` runs that scenario with a range of seeds. `--scenario orders` then runs only its shops.
+//!
+//! The nodes run the real agents, servers and clients. Only the network, the clock and the duration of the handlers are
+//! simulated. Most scenarios start a [`LoadTestCluster`], and send calls with a [`LoadGenerator`] while a fault occurs.
+//!
+//! For each scenario, the program prints the setup, published results for comparison, the measurements with their goals, and a
+//! summary line for programs. It exits with status 1 if a goal is missed.
+
+mod args;
+mod carts;
+mod cluster;
+mod exactly_once;
+mod load;
+mod no_harm;
+mod orders;
+mod scenario;
+mod scenarios;
+mod shop;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use rpcnet_simulators::{
+    CallSample, CallSamples, HandlerBehavior, LoadGenerator, Metric, Report, SimulatedHandler, format_millis,
+    sweep,
+};
+
+use self::{
+    args::Args,
+    cluster::{LoadTestCluster, ServerLimits, WorkerNode},
+    scenario::{Scenario, ScenarioFuture, in_virtual_time, run_scenario},
+    scenarios::SCENARIOS,
+};
+
+fn main() -> ExitCode {
+    match run(&Args::parse()) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Runs the selected scenarios in virtual time. Returns whether all goals are met.
+fn run(args: &Args) -> Result<bool, String> {
+    if let Some(seeds) = &args.seeds {
+        if args.scenario.as_deref() == Some(orders::NAME) {
+            let report = orders::run_seeds(seeds.clone());
+            return Ok(print_report(orders::NAME, "the shops of `no-harm`", seeds.start, &report));
+        }
+        if args.scenario.as_deref() == Some(carts::NAME) {
+            let report = carts::run_seeds(seeds.clone());
+            return Ok(print_report(carts::NAME, "the routed methods of `no-harm`", seeds.start, &report));
+        }
+
+        let scenario = no_harm::SCENARIO;
+        if args.scenario.as_deref() != Some(scenario.name) {
+            return Err(format!(
+                "--seeds needs --scenario {}, {} or {}",
+                scenario.name,
+                orders::NAME,
+                carts::NAME
+            ));
+        }
+        let report = no_harm::run_seeds(seeds.clone());
+        return Ok(print_report(scenario.name, scenario.description, seeds.start, &report));
+    }
+
+    let mut met = true;
+    for scenario in sweep::select(SCENARIOS, args.scenario.as_deref(), |scenario| scenario.name)? {
+        met &=
+            print_report(scenario.name, scenario.description, args.seed, &run_scenario(scenario, args.seed));
+    }
+    Ok(met)
+}
+
+fn print_report(name: &str, description: &str, seed: u64, report: &Report) -> bool {
+    report.print(name, description, seed);
+    report.is_met()
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet_simulators::gossip;
+    use rpcnet_tests::repository::{assert_no_violations, unknown_values_in_docs};
+
+    use super::*;
+
+    #[test]
+    fn scenarios_in_the_documents_exist() {
+        let mut names = vec![orders::NAME, carts::NAME];
+        names.extend(SCENARIOS.iter().map(|scenario| scenario.name));
+        names.extend(gossip::SCENARIOS.iter().map(|(name, _)| *name));
+
+        let missing = unknown_values_in_docs("--scenario ", |name| names.contains(&name));
+        assert_no_violations("scenarios that do not exist", missing);
+    }
+}
