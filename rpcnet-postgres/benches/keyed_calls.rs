@@ -187,8 +187,7 @@ mod unix {
     }
 
     pub(super) async fn run() -> rpcnet::Result<()> {
-        let postgres = TestPostgres::start_with(&["fsync=on", "shared_buffers=128MB"]);
-        let postgres = postgres.ok_or_else(|| AppError::msg("the benchmark needs PostgreSQL"))?;
+        let postgres = TestPostgres::spawn_with(&["fsync=on", "shared_buffers=128MB"]);
         let pool = create_database(&postgres, RECORDS[0]).await?;
         let large_pool = create_database(&postgres, RECORDS[1]).await?;
         postgres.sql("CHECKPOINT");

@@ -108,10 +108,9 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs PostgreSQL"]
     async fn concurrent_upgrades_apply_each_step_once_and_an_older_release_is_rejected() {
-        let Some(postgres) = TestPostgres::start_with(&["default_transaction_isolation=serializable"]) else {
-            return;
-        };
+        let postgres = TestPostgres::spawn_with(&["default_transaction_isolation=serializable"]);
         let url = postgres.url();
 
         for schema in [&FIRST, &SECOND] {

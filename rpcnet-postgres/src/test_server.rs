@@ -37,21 +37,26 @@ pub struct TestPostgres {
 }
 
 impl TestPostgres {
-    /// Starts a server. If PostgreSQL is not installed, returns `None`, or panics if the variable `CI` is set.
+    /// Starts a server. Its test needs the attribute `#[ignore = "needs PostgreSQL"]`.
+    pub fn spawn() -> Self {
+        Self::spawn_with(&[])
+    }
+
+    /// Starts a server if PostgreSQL is installed. The examples of earlier releases call it.
+    #[deprecated(since = "0.2.4", note = "use `spawn`, so that a test cannot pass without a server")]
     pub fn start() -> Option<Self> {
-        Self::start_with(&[])
+        find_programs().map(|_| Self::spawn())
+    }
+
+    /// Starts a server with further settings if PostgreSQL is installed.
+    #[deprecated(since = "0.2.4", note = "use `spawn_with`, so that a test cannot pass without a server")]
+    pub fn start_with(settings: &[&str]) -> Option<Self> {
+        find_programs().map(|_| Self::spawn_with(settings))
     }
 
     /// Starts a server with further settings, such as `fsync=on`.
-    pub fn start_with(settings: &[&str]) -> Option<Self> {
-        let Some(programs) = find_programs() else {
-            assert!(
-                env::var_os("CI").is_none(),
-                "PostgreSQL is not installed: install the package `postgresql`"
-            );
-            eprintln!("skipped: PostgreSQL is not installed");
-            return None;
-        };
+    pub fn spawn_with(settings: &[&str]) -> Self {
+        let programs = find_programs().expect("PostgreSQL is missing: install the package `postgresql`");
 
         let mut server = Self::create(programs, settings.iter().map(|&setting| setting.to_owned()).collect());
         run(server.command("initdb").args([
@@ -62,7 +67,7 @@ impl TestPostgres {
             "--encoding=UTF8",
         ]));
         server.start_again();
-        Some(server)
+        server
     }
 
     /// Returns the URL of the database `postgres` for its superuser.

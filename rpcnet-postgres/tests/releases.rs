@@ -1,4 +1,4 @@
-//! Tests with the databases that releases have written. They skip without PostgreSQL, unless the variable `CI` is set.
+//! Tests with the databases that releases have written.
 
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic reports its location")]
@@ -20,10 +20,10 @@ use self::payments::{
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn restore() -> Option<TestPostgres> {
-    let postgres = TestPostgres::start()?;
+fn restore() -> TestPostgres {
+    let postgres = TestPostgres::spawn();
     postgres.sql(include_str!("../fixtures/f9a3adc4/database.sql"));
-    Some(postgres)
+    postgres
 }
 
 async fn start_server(url: &str) -> TestServer {
@@ -37,14 +37,16 @@ async fn start_server(url: &str) -> TestServer {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn records_of_f9a3adc4_are_replayed() {
-    let Some(postgres) = restore() else { return };
+    let postgres = restore();
     assert_replays(&postgres, "rpcnet", &postgres.url()).await;
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn records_of_17f69c7e_are_replayed_also_in_a_namespace_after_a_failover() {
-    let Some(mut postgres) = TestPostgres::start() else { return };
+    let mut postgres = TestPostgres::spawn();
     postgres.sql(include_str!("../fixtures/17f69c7e/database.sql"));
     assert_replays(&postgres, "rpcnet", &postgres.url()).await;
 
@@ -81,10 +83,11 @@ async fn assert_replays(postgres: &TestPostgres, schema: &str, url: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn same_calls_write_the_same_rows_as_f9a3adc4() {
     const ROWS: &str = "SELECT id, fingerprint, value_fingerprint, is_rerun, state, response FROM rpcnet.records ORDER BY id";
 
-    let Some(postgres) = restore() else { return };
+    let postgres = restore();
     let released = postgres.sql(ROWS);
     postgres.sql("TRUNCATE rpcnet.records, rpcnet.renewals");
 
@@ -94,8 +97,9 @@ async fn same_calls_write_the_same_rows_as_f9a3adc4() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn leases_of_f9a3adc4_keep_their_holders_and_tokens() {
-    let Some(postgres) = restore() else { return };
+    let postgres = restore();
     let token = |name| postgres.sql(&format!("SELECT token FROM rpcnet.leases WHERE name = '{name}'"));
     let (held, released) = (token("report"), token("cleanup"));
     postgres.sql("UPDATE rpcnet.leases SET expires_at = least(expires_at, now()) WHERE name = 'cleanup'");

@@ -75,8 +75,9 @@ fn shop() {
 
 #[cfg(unix)]
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn payments_with_postgres() {
-    let Some(postgres) = rpcnet_postgres::test_server::TestPostgres::start() else { return };
+    let postgres = rpcnet_postgres::test_server::TestPostgres::spawn();
 
     for _ in 0..2 {
         let output = Command::new(env!("CARGO_BIN_EXE_payments"))

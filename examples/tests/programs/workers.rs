@@ -45,20 +45,16 @@ async fn find_line(output: impl AsyncRead + Unpin + Send + 'static, text: &str) 
     read.lines().last().unwrap().to_owned()
 }
 
-/// Starts Redis, and returns it with its URL. Returns `None` if it is not installed.
-async fn start_redis(folder: &Path) -> Option<(Child, String)> {
+/// Starts Redis, and returns it with its URL.
+async fn start_redis(folder: &Path) -> (Child, String) {
     let socket = folder.join("redis");
     let mut command = Command::new("redis-server");
     command.args(["--port", "0", "--save", "", "--unixsocket"]).arg(&socket);
 
-    let Ok(mut redis) = command.stdout(Stdio::piped()).kill_on_drop(true).spawn() else {
-        assert!(std::env::var_os("CI").is_none(), "CI needs redis-server");
-        eprintln!("skipped: redis-server is not installed");
-        return None;
-    };
-
+    let mut redis =
+        command.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("cannot start `redis-server`");
     find_line(redis.stdout.take().unwrap(), "to accept connections").await;
-    Some((redis, format!("redis+unix://{}", socket.display())))
+    (redis, format!("redis+unix://{}", socket.display()))
 }
 
 struct Worker {
@@ -175,9 +171,10 @@ fn the_main_of_greeter_has_at_most_15_lines() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn greeter_runs_with_mutual_tls_a_gossip_key_and_a_shared_store_until_sigterm() {
     let folder = tempfile::tempdir().unwrap();
-    let Some((_redis, store)) = start_redis(folder.path()).await else { return };
+    let (_redis, store) = start_redis(folder.path()).await;
     let [worker_file, client_file] = write_secrets(folder.path(), ["workers/1", "clients/1"]);
 
     let vars = [("RPCNET_SECURITY", &*worker_file), ("RPCNET_STORE", &store)];
@@ -193,9 +190,10 @@ async fn greeter_runs_with_mutual_tls_a_gossip_key_and_a_shared_store_until_sigt
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn two_workers_of_compute_share_a_store_and_accept_the_earlier_names_of_their_variables() {
     let folder = tempfile::tempdir().unwrap();
-    let Some((_redis, store)) = start_redis(folder.path()).await else { return };
+    let (_redis, store) = start_redis(folder.path()).await;
 
     let start = async |label: &str, seeds: &str| {
         let vars = [

@@ -32,7 +32,7 @@ impl Reports for Renderer {
 
 #[tokio::test]
 #[ignore = "other tests start it as a process"]
-async fn program() {
+async fn as_child_process() {
     let Ok(kind) = std::env::var("TEST_PROGRAM") else { return };
     if kind == "store_first" || kind == "muted" {
         let folder = tempfile::tempdir().unwrap();
@@ -70,7 +70,7 @@ async fn program() {
 fn an_app_prints_logs_after_a_store_has_connected_unless_the_program_has_turned_them_off() {
     for (kind, has_logs) in [("store_first", true), ("muted", false)] {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["signals::program", "--exact", "--ignored", "--nocapture"]);
+        command.args(["signals::as_child_process", "--exact", "--ignored", "--nocapture"]);
         let output = command.env_clear().env("TEST_PROGRAM", kind).output().unwrap();
 
         let logs = String::from_utf8_lossy(&output.stderr);
@@ -90,7 +90,7 @@ impl TestProcess {
     async fn start(kind: &str, drain_seconds: &str) -> Self {
         let observer = app(&[]).join().await.unwrap();
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["signals::program", "--exact", "--ignored", "--nocapture"]);
+        command.args(["signals::as_child_process", "--exact", "--ignored", "--nocapture"]);
         command.env_clear().env("TEST_PROGRAM", kind).env("RPCNET_DRAIN_SECONDS", drain_seconds);
         command.env("RPCNET_SEEDS", observer.node().local_addr().to_string());
 

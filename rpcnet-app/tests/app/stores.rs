@@ -6,8 +6,9 @@ use rpcnet_postgres::test_server::TestPostgres;
 use crate::support::*;
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_worker_does_not_start_with_a_standby() {
-    let Some(postgres) = TestPostgres::start() else { return };
+    let postgres = TestPostgres::spawn();
     postgres.sql(&rpcnet_postgres::PostgresStore::schema());
     let standby = postgres.start_standby();
 
@@ -16,8 +17,9 @@ async fn a_worker_does_not_start_with_a_standby() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn clusters_with_different_names_in_one_namespace_cause_a_warning() {
-    let Some(postgres) = TestPostgres::start() else { return };
+    let postgres = TestPostgres::spawn();
 
     for (cluster, namespace, is_shared) in
         [("shop", "a", false), ("shop", "a", false), ("billing", "b", false), ("billing", "a", true)]

@@ -155,7 +155,7 @@ impl Orders for Desk {
 /// Prints the addresses of the node, and runs until its standard input is closed.
 #[tokio::test]
 #[ignore = "other tests start it as a process"]
-async fn run() {
+async fn as_child_process() {
     let Ok(kind) = env::var("TEST_NODE") else { return };
     let label = env::var("RPCNET_LABEL").unwrap();
     if let Some(fault) = kind.strip_prefix("tier ") {

@@ -155,7 +155,7 @@ impl TestCluster {
     ) -> TestNode {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
-            .args(["node::run", "--exact", "--ignored", "--nocapture"])
+            .args(["node::as_child_process", "--exact", "--ignored", "--nocapture"])
             .env("TEST_NODE", kind)
             .env("RPCNET_LABEL", label);
         command.env(

@@ -106,40 +106,46 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn reports_unreachable_ports_without_losing_other_datagrams() {
+        check_unreachable_port("127.0.0.1:0").await;
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    #[ignore = "needs IPv6"]
+    async fn reports_unreachable_ports_with_ipv6() {
+        check_unreachable_port("[::1]:0").await;
+    }
+
+    #[cfg(target_os = "linux")]
+    async fn check_unreachable_port(loopback: &str) {
         use tokio::time::{Duration, timeout};
 
         const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-        for loopback in ["127.0.0.1:0", "[::1]:0"] {
-            let addr: SocketAddr = loopback.parse().unwrap();
-            let Ok(closed) = UdpSocket::bind(addr).await else {
-                crate::test_support::environment::skip(&format!("cannot bind {addr}"));
-                continue;
-            };
-            let closed_addr = closed.local_addr().unwrap();
-            drop(closed);
-            let (sender, receiver) = (Arc::new(Udp::bind(addr).unwrap()), Arc::new(Udp::bind(addr).unwrap()));
-            sender.0.writable().await.unwrap();
-            receiver.0.writable().await.unwrap();
-            let (sender_addr, receiver_addr) =
-                (sender.0.local_addr().unwrap(), receiver.0.local_addr().unwrap());
-            for round in 0..10_u8 {
-                sender.send(closed_addr, b"lost").unwrap();
-                // The error of the previous datagram must not replace this one.
-                sender.send(receiver_addr, &[round]).unwrap();
-            }
-            for round in 0..10_u8 {
-                let (bytes, from) =
-                    timeout(TEST_TIMEOUT, Arc::clone(&receiver).receive()).await.unwrap().unwrap();
-                assert_eq!((&bytes[..], from), (&[round][..], sender_addr));
-            }
-            let unreachable = timeout(TEST_TIMEOUT, Arc::clone(&sender).next_unreachable()).await;
-            assert_eq!(unreachable.expect("the port is reported"), closed_addr);
-            // The sender still receives datagrams.
-            receiver.send(sender_addr, b"hello").unwrap();
-            let (bytes, from) = timeout(TEST_TIMEOUT, Arc::clone(&sender).receive()).await.unwrap().unwrap();
-            assert_eq!((&bytes[..], from), (&b"hello"[..], receiver_addr));
+        let addr: SocketAddr = loopback.parse().unwrap();
+        let closed = UdpSocket::bind(addr).await.unwrap();
+        let closed_addr = closed.local_addr().unwrap();
+        drop(closed);
+        let (sender, receiver) = (Arc::new(Udp::bind(addr).unwrap()), Arc::new(Udp::bind(addr).unwrap()));
+        sender.0.writable().await.unwrap();
+        receiver.0.writable().await.unwrap();
+        let (sender_addr, receiver_addr) = (sender.0.local_addr().unwrap(), receiver.0.local_addr().unwrap());
+        for round in 0..10_u8 {
+            sender.send(closed_addr, b"lost").unwrap();
+            // The error of the previous datagram must not replace this one.
+            sender.send(receiver_addr, &[round]).unwrap();
         }
+        for round in 0..10_u8 {
+            let (bytes, from) =
+                timeout(TEST_TIMEOUT, Arc::clone(&receiver).receive()).await.unwrap().unwrap();
+            assert_eq!((&bytes[..], from), (&[round][..], sender_addr));
+        }
+        let unreachable = timeout(TEST_TIMEOUT, Arc::clone(&sender).next_unreachable()).await;
+        assert_eq!(unreachable.expect("the port is reported"), closed_addr);
+        // The sender still receives datagrams.
+        receiver.send(sender_addr, b"hello").unwrap();
+        let (bytes, from) = timeout(TEST_TIMEOUT, Arc::clone(&sender).receive()).await.unwrap().unwrap();
+        assert_eq!((&bytes[..], from), (&b"hello"[..], receiver_addr));
     }
 
     #[tokio::test]

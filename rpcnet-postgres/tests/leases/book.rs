@@ -21,8 +21,9 @@ async fn write_report(pool: &PgPool, lease: Lease) -> Result<(), FenceError> {
 // ANCHOR_END: job
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_holder_writes_the_report_and_an_earlier_holder_cannot() {
-    let Some(postgres) = TestPostgres::start() else { return };
+    let postgres = TestPostgres::spawn();
     postgres
         .sql("CREATE TABLE orders AS SELECT 1; CREATE TABLE reports (day date PRIMARY KEY, orders bigint)");
     let pool = PgPool::connect(&postgres.url()).await.unwrap();

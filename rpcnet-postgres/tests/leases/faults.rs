@@ -40,12 +40,13 @@ const TABLES: &str = "
 ";
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn no_stale_write_passes_the_fence() {
     if let Ok(url) = env::var(CANDIDATE_VARIABLE) {
         return compete(&url).await;
     }
 
-    let Some(mut postgres) = TestPostgres::start() else { return };
+    let mut postgres = TestPostgres::spawn();
     postgres.sql(&PostgresLeases::schema_sql());
     postgres.sql(TABLES);
 
@@ -146,7 +147,7 @@ struct Candidate(Child);
 impl Candidate {
     fn start(url: &str) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", TEST_NAME, "--nocapture"]).env(CANDIDATE_VARIABLE, url);
+        command.args(["--exact", TEST_NAME, "--ignored", "--nocapture"]).env(CANDIDATE_VARIABLE, url);
         Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
     }
 

@@ -15,11 +15,11 @@ pub(crate) const BEGIN_AT_EACH_LEVEL: [&str; 3] = [
 const HOUR: Duration = Duration::from_secs(3600);
 const EXPIRE: &str = "UPDATE rpcnet.leases SET expires_at = clock_timestamp()";
 
-async fn start() -> Option<(TestPostgres, PostgresLeases, PgPool)> {
-    let postgres = TestPostgres::start_with(&["default_transaction_isolation=serializable"])?;
+async fn start() -> (TestPostgres, PostgresLeases, PgPool) {
+    let postgres = TestPostgres::spawn_with(&["default_transaction_isolation=serializable"]);
     let store = PostgresLeases::connect(&format!("{}\n", postgres.url())).await.unwrap();
     let pool = PgPool::connect(&postgres.url()).await.unwrap();
-    Some((postgres, store, pool))
+    (postgres, store, pool)
 }
 
 async fn acquire(store: &PostgresLeases, name: &str) -> Option<Box<dyn Grant>> {
@@ -31,8 +31,9 @@ fn fence_sql(grant: &dyn Grant) -> AssertSqlSafe<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn grants_a_lease_to_one_holder_with_increasing_tokens() {
-    let Some((postgres, store, _)) = start().await else { return };
+    let (postgres, store, _) = start().await;
     let name = "zöne's \\ report'); --";
 
     let (a, b, c) = tokio::join!(acquire(&store, name), acquire(&store, name), acquire(&store, name));
@@ -62,8 +63,9 @@ async fn grants_a_lease_to_one_holder_with_increasing_tokens() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_fenced_transaction_delays_the_next_holder_but_no_renewal() {
-    let Some((postgres, store, pool)) = start().await else { return };
+    let (postgres, store, pool) = start().await;
 
     for begin in BEGIN_AT_EACH_LEVEL {
         let mut grant = acquire(&store, "report").await.unwrap();
@@ -81,8 +83,9 @@ async fn a_fenced_transaction_delays_the_next_holder_but_no_renewal() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_old_token_writes_nothing_even_if_the_error_is_ignored() {
-    let Some((postgres, store, pool)) = start().await else { return };
+    let (postgres, store, pool) = start().await;
     postgres.sql("CREATE TABLE reports (id integer)");
     // A new handle does not wait for its turn.
     let leases = || Leases::new(store.clone()).duration(HOUR);
@@ -101,8 +104,9 @@ async fn an_old_token_writes_nothing_even_if_the_error_is_ignored() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_fence_limits_the_idle_time_of_its_transaction_only() {
-    let Some((postgres, store, _)) = start().await else { return };
+    let (postgres, store, _) = start().await;
     let fence = fence_sql(&*acquire(&store, "report").await.unwrap()).0;
 
     let setting = "idle_in_transaction_session_timeout";
@@ -114,8 +118,9 @@ async fn the_fence_limits_the_idle_time_of_its_transaction_only() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn works_with_a_printed_schema_and_a_user_that_cannot_create_tables() {
-    let Some(postgres) = TestPostgres::start() else { return };
+    let postgres = TestPostgres::spawn();
     postgres.sql("CREATE USER shop");
     let url = postgres.url().replace("postgres@", "shop:secret@");
 
@@ -131,8 +136,9 @@ async fn works_with_a_printed_schema_and_a_user_that_cannot_create_tables() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn namespaces_separate_the_leases_of_applications_and_of_their_users() {
-    let Some((postgres, default, pool)) = start().await else { return };
+    let (postgres, default, pool) = start().await;
     postgres.sql("CREATE USER shop; GRANT CREATE ON DATABASE postgres TO shop");
     postgres.sql(&PostgresLeases::namespace_schema_sql("billing").unwrap());
     assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet_billing.leases"), "0");
@@ -160,8 +166,9 @@ async fn namespaces_separate_the_leases_of_applications_and_of_their_users() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_first_request_after_a_switchover_reaches_the_new_primary() {
-    let Some((mut postgres, store, _)) = start().await else { return };
+    let (mut postgres, store, _) = start().await;
     let (held, ..) = tokio::join!(acquire(&store, "report"), acquire(&store, "a"), acquire(&store, "b"));
 
     let _former_primary = postgres.switch_over();
@@ -172,11 +179,9 @@ async fn the_first_request_after_a_switchover_reaches_the_new_primary() {
 }
 
 #[tokio::test]
-async fn a_job_outlasts_connections_that_go_silent() {
-    if std::env::var_os("RPCNET_LONG_TESTS").is_none() {
-        return;
-    }
-    let Some(postgres) = TestPostgres::start() else { return };
+#[ignore = "needs PostgreSQL, and waits long in real time"]
+async fn long_test_a_job_outlasts_connections_that_go_silent() {
+    let postgres = TestPostgres::spawn();
     let proxy = TestProxy::start(postgres.socket(), Duration::ZERO);
     let store =
         PostgresLeases::connect(&format!("postgres://postgres@{}/postgres", proxy.address())).await.unwrap();

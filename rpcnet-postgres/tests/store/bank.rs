@@ -64,10 +64,10 @@ pub(crate) fn patient_settings() -> PostgresSettings {
 pub(crate) const PATIENT: &str = "lease=1h&timeout=120s";
 
 /// Starts PostgreSQL with the table `ledger`. Its default isolation level is the one that suits the store least.
-pub(crate) fn start_postgres() -> Option<TestPostgres> {
-    let postgres = TestPostgres::start_with(&["default_transaction_isolation=serializable"])?;
+pub(crate) fn start_postgres() -> TestPostgres {
+    let postgres = TestPostgres::spawn_with(&["default_transaction_isolation=serializable"]);
     postgres.sql("CREATE TABLE ledger (id bigint PRIMARY KEY DEFERRABLE INITIALLY DEFERRED)");
-    Some(postgres)
+    postgres
 }
 
 pub(crate) fn ledger(postgres: &TestPostgres) -> String {

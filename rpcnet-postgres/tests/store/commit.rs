@@ -14,8 +14,9 @@ use crate::{
 const COMMIT: &str = "COMMIT\0";
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_committed_result_is_the_response_of_the_call_and_of_its_repeats() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -40,8 +41,9 @@ async fn a_committed_result_is_the_response_of_the_call_and_of_its_repeats() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_handler_commits_at_each_isolation_level_after_its_lease_was_renewed() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut settings = patient_settings();
     settings.lease = Duration::from_secs(6);
     let mut server = TestServer::start_with(&postgres.url(), settings).await;
@@ -60,8 +62,9 @@ async fn a_handler_commits_at_each_isolation_level_after_its_lease_was_renewed()
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn records_cause_no_conflicts_between_serializable_transactions() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let calls = [server.start_payment(1).await, server.start_payment(2).await];
     postgres.sql("ANALYZE rpcnet.records");
@@ -92,8 +95,9 @@ async fn records_cause_no_conflicts_between_serializable_transactions() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn of_two_overlapping_executions_only_the_later_one_commits() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut paused = TestServer::start(&postgres.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -118,8 +122,9 @@ async fn of_two_overlapping_executions_only_the_later_one_commits() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_transaction_that_is_rolled_back_leaves_no_record() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     postgres.sql("INSERT INTO ledger VALUES (4242)");
 
@@ -140,8 +145,9 @@ async fn a_transaction_that_is_rolled_back_leaves_no_record() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_handler_can_retry_its_transaction_after_a_serialization_failure() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let call = server.start_cheque(1).await;
 
@@ -162,8 +168,9 @@ async fn a_handler_can_retry_its_transaction_after_a_serialization_failure() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_commit_whose_connection_breaks_is_resolved() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut server = TestServer::start(&proxy.url()).await;
 
@@ -182,8 +189,9 @@ async fn a_commit_whose_connection_breaks_is_resolved() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_ends_the_transaction_of_a_handler_that_vanishes_during_its_commit() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut settings = patient_settings();
     settings.lease = Duration::from_secs(1);
@@ -198,8 +206,9 @@ async fn postgres_ends_the_transaction_of_a_handler_that_vanishes_during_its_com
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_commit_that_cannot_be_resolved_is_unknown_until_the_retry() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut settings = patient_settings();
     (settings.lease, settings.timeout) = (Duration::from_secs(2), Duration::from_secs(3));
@@ -216,8 +225,9 @@ async fn a_commit_that_cannot_be_resolved_is_unknown_until_the_retry() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_repeat_waits_for_a_transaction_that_holds_the_record_after_its_lease() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -235,8 +245,9 @@ async fn a_repeat_waits_for_a_transaction_that_holds_the_record_after_its_lease(
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_context_and_the_transaction_must_belong_to_the_store() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql("CREATE DATABASE other");
     let mut server = TestServer::start(&postgres.url()).await;
     let other = TestServer::start(&format!("{}&dbname=other", postgres.url())).await;
@@ -251,8 +262,9 @@ async fn the_context_and_the_transaction_must_belong_to_the_store() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn two_hundred_handlers_on_a_pool_of_ten_lose_no_lease() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut settings = patient_settings();
     settings.lease = Duration::from_secs(6);
     let mut server = TestServer::start_with(&postgres.url(), settings).await;

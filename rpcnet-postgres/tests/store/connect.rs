@@ -78,8 +78,9 @@ async fn the_roots_of_the_system_with_a_weak_mode_get_a_warning() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_printed_schema_serves_a_user_that_cannot_create_tables() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql("CREATE ROLE bank LOGIN; GRANT INSERT ON ledger TO bank");
     let url = format!("{}&user=bank", postgres.url());
     assert!(connect_error(&url, patient_settings()).await.contains("let an administrator create the schema"));
@@ -97,8 +98,9 @@ async fn the_printed_schema_serves_a_user_that_cannot_create_tables() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_standby_or_a_user_that_can_only_read_is_refused() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql(&PostgresStore::schema());
     postgres.sql("CREATE ROLE bank LOGIN; GRANT USAGE ON SCHEMA rpcnet TO bank");
 
@@ -116,8 +118,9 @@ async fn a_standby_or_a_user_that_can_only_read_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_user_that_cannot_write_the_table_of_versions_still_has_a_store() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql(&PostgresStore::schema());
     postgres.sql(
         "CREATE ROLE bank LOGIN; GRANT USAGE ON SCHEMA rpcnet TO bank; GRANT ALL ON ALL TABLES IN SCHEMA rpcnet TO bank; \
@@ -129,8 +132,9 @@ async fn a_user_that_cannot_write_the_table_of_versions_still_has_a_store() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn namespaces_separate_the_records_of_applications_and_of_their_users() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql("CREATE ROLE shop LOGIN; GRANT CREATE ON DATABASE postgres TO shop");
     postgres.sql(&PostgresStore::namespace_schema("billing").unwrap());
 
@@ -158,8 +162,9 @@ async fn namespaces_separate_the_records_of_applications_and_of_their_users() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_url_carries_each_setting() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let url = format!(
         "{}&{PATIENT}&window=2h&response_bytes_max=7&connections=3&flush_claims=false",
         postgres.url()
@@ -174,8 +179,9 @@ async fn the_url_carries_each_setting() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn of_several_hosts_the_store_uses_the_current_primary() {
-    let Some(mut primary) = start_postgres() else { return };
+    let mut primary = start_postgres();
     let (standby, stopped) = (primary.start_standby(), tempfile::tempdir().unwrap());
 
     let hosts = [stopped.path().to_owned(), standby.socket_folder(), primary.socket_folder()];
@@ -210,8 +216,9 @@ fn renew_certificate(postgres: &mut TestPostgres, name: &str) -> (u16, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn new_connections_read_a_renewed_root_certificate() {
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let roots = tempfile::NamedTempFile::new().unwrap();
     let (port, authority) = renew_certificate(&mut postgres, "first");
     fs::write(&roots, authority).unwrap();
@@ -231,13 +238,14 @@ async fn new_connections_read_a_renewed_root_certificate() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_roots_of_the_system_verify_the_server() {
     const URL_VARIABLE: &str = "URL_WITH_SYSTEM_ROOTS";
     if let Ok(url) = std::env::var(URL_VARIABLE) {
         return drop(PostgresStore::connect(&url, patient_settings()).await.unwrap());
     }
 
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let (port, authority) = renew_certificate(&mut postgres, "ours");
     let url = format!("postgres://postgres:hunter2@localhost:{port}/postgres?sslrootcert=system");
     assert!(connect_error(&url, patient_settings()).await.contains("TLS handshake"));
@@ -260,8 +268,9 @@ fn certificate_authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn tls_verifies_the_certificate_and_the_host_name() {
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let folder = tempfile::tempdir().unwrap();
     let authority = certificate_authority("ours");
     fs::write(folder.path().join("ours"), authority.pem()).unwrap();
@@ -304,12 +313,10 @@ impl Drop for Bouncer {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn the_store_and_the_leases_work_through_pgbouncer_in_transaction_mode() {
-    if !fs::exists(PGBOUNCER).unwrap() {
-        assert!(std::env::var_os("CI").is_none(), "install the package `pgbouncer`");
-        return eprintln!("skipped: PgBouncer is not installed");
-    }
-    let Some(postgres) = start_postgres() else { return };
+    assert!(fs::exists(PGBOUNCER).unwrap(), "install the package `pgbouncer`");
+    let postgres = start_postgres();
     let folder = postgres.socket_folder();
 
     // Two connections in turn: each transaction gets another session than the one before.

@@ -19,8 +19,9 @@ fn the_schema_starts_with_the_statements_of_version_1() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn records_of_version_1_are_read_and_written() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql(SCHEMA_1);
     postgres.sql(ROWS_1);
     let mut server = TestServer::start(&postgres.url()).await;
@@ -40,8 +41,9 @@ async fn records_of_version_1_are_read_and_written() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_newer_schema_is_refused() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql(SCHEMA_1);
     postgres.sql("INSERT INTO rpcnet.versions VALUES ('records', 99)");
 

@@ -1,4 +1,4 @@
-//! Tests of `PostgresStore` with a real PostgreSQL. They skip without it, unless the variable `CI` is set.
+//! Tests of `PostgresStore` with a real PostgreSQL.
 
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic reports its location")]

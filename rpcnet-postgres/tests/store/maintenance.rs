@@ -15,15 +15,6 @@ use crate::{bank::*, log::TestLog};
 /// Longer than the default lease.
 const LONG_CALL: Duration = Duration::from_secs(12);
 
-fn is_long_run() -> bool {
-    std::env::var_os("RPCNET_LONG_TESTS").is_some()
-}
-
-/// Starts PostgreSQL for a test that waits for several leases, and so runs only with `RPCNET_LONG_TESTS`.
-fn start_in_long_run() -> Option<TestPostgres> {
-    is_long_run().then(start_postgres)?
-}
-
 /// Starts a server with the default lease behind a proxy. The timeout allows for an overloaded machine.
 async fn behind_proxy(postgres: &TestPostgres, delay: Duration) -> (TestServer, TestProxy) {
     let proxy = TestProxy::start(postgres.socket(), delay);
@@ -32,8 +23,9 @@ async fn behind_proxy(postgres: &TestPostgres, delay: Duration) -> (TestServer, 
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_record_that_an_asynchronous_failover_has_lost_is_detected() {
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     server.start_cheque(1).await.finish(Ok(1)).await.unwrap();
 
@@ -67,8 +59,9 @@ async fn a_record_that_an_asynchronous_failover_has_lost_is_detected() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_first_start_reports_a_failover_only_if_it_is_more_recent_than_the_records() {
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let count_reports = async |postgres: &TestPostgres| {
         let log = TestLog::start();
         PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
@@ -92,8 +85,9 @@ async fn the_first_start_reports_a_failover_only_if_it_is_more_recent_than_the_r
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn renewals_and_claims_share_the_open_connections_while_new_ones_are_refused() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     postgres.sql("CREATE ROLE bank LOGIN; GRANT CREATE ON DATABASE postgres TO bank");
     let mut server = TestServer::start(&format!("{}&user=bank", postgres.url())).await;
     let call = server.start_payment(1).await;
@@ -113,8 +107,9 @@ async fn renewals_and_claims_share_the_open_connections_while_new_ones_are_refus
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_locked_renewal_of_a_committed_request_does_not_fail_its_batch() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let (first, second) = (server.start_payment(1).await, server.start_payment(2).await);
 
@@ -137,15 +132,16 @@ async fn a_locked_renewal_of_a_committed_request_does_not_fail_its_batch() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn calls_that_were_rejected_without_the_synchronous_standby_run_later_and_leave_no_connections() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut standby = postgres.start_standby();
     let mut server =
         TestServer::from_url(&format!("{}&application_name=bank", postgres.url()), &postgres).await;
     postgres.require_standby();
     standby.crash();
 
-    let rounds = if is_long_run() { 20 } else { 2 };
+    let rounds = if std::env::var_os("RPCNET_LONG_TESTS").is_some() { 20 } else { 2 };
     for round in 0..rounds {
         let mut calls = JoinSet::new();
         for id in 1..=10 {
@@ -170,8 +166,9 @@ async fn calls_that_were_rejected_without_the_synchronous_standby_run_later_and_
 }
 
 #[tokio::test]
-async fn hundreds_of_long_calls_keep_their_leases_over_a_slow_network() {
-    let Some(postgres) = start_in_long_run() else { return };
+#[ignore = "needs PostgreSQL, and waits long in real time"]
+async fn long_test_hundreds_of_long_calls_keep_their_leases_over_a_slow_network() {
+    let postgres = start_postgres();
     let (mut server, _proxy) = behind_proxy(&postgres, Duration::from_millis(5)).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -193,8 +190,9 @@ async fn hundreds_of_long_calls_keep_their_leases_over_a_slow_network() {
 }
 
 #[tokio::test]
-async fn a_lease_outlasts_connections_that_go_silent() {
-    let Some(postgres) = start_in_long_run() else { return };
+#[ignore = "needs PostgreSQL, and waits long in real time"]
+async fn long_test_a_lease_outlasts_connections_that_go_silent() {
+    let postgres = start_postgres();
     let (mut server, proxy) = behind_proxy(&postgres, Duration::ZERO).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -213,8 +211,9 @@ async fn a_lease_outlasts_connections_that_go_silent() {
 }
 
 #[tokio::test]
-async fn a_repeat_waits_for_the_renewal_after_a_stall_that_is_longer_than_the_lease() {
-    let Some(postgres) = start_in_long_run() else { return };
+#[ignore = "needs PostgreSQL, and waits long in real time"]
+async fn long_test_a_repeat_waits_for_the_renewal_after_a_stall_that_is_longer_than_the_lease() {
+    let postgres = start_postgres();
     let (mut server, of_server) = behind_proxy(&postgres, Duration::ZERO).await;
     let (mut other, of_other) = behind_proxy(&postgres, Duration::ZERO).await;
     let call = server.start_payment(1).await;
@@ -238,8 +237,9 @@ async fn a_repeat_waits_for_the_renewal_after_a_stall_that_is_longer_than_the_le
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_response_is_recorded_after_an_outage_that_its_caller_did_not_wait_for() {
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let mut server = TestServer::from_url(&postgres.url(), &postgres).await;
     let call = server.start_payment(1).await;
 

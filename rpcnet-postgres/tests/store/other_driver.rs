@@ -48,8 +48,9 @@ async fn pay(server: &TestServer, call: RunningCall, url: &str, row: i64) -> Cal
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_caller_gets_what_was_committed_whatever_the_handler_returns() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut server = TestServer::start(&postgres.url()).await;
 
@@ -71,8 +72,9 @@ async fn the_caller_gets_what_was_committed_whatever_the_handler_returns() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_outcome_is_unknown_if_the_record_cannot_be_read_or_was_taken_over() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut server = TestServer::start(&proxy.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;

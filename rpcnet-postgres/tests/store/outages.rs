@@ -10,8 +10,9 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn calls_continue_after_a_crash_and_after_a_failover() {
-    let Some(mut postgres) = start_postgres() else { return };
+    let mut postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let calls = [server.start_cheque(1).await, server.start_cheque(2).await];
 
@@ -31,8 +32,9 @@ async fn calls_continue_after_a_crash_and_after_a_failover() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_execution_whose_claim_was_lost_in_a_failover_cannot_commit() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -46,8 +48,9 @@ async fn an_execution_whose_claim_was_lost_in_a_failover_cannot_commit() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn connections_to_a_read_only_server_are_replaced() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
 
     postgres.sql("ALTER ROLE postgres SET default_transaction_read_only = on");
@@ -63,8 +66,9 @@ async fn connections_to_a_read_only_server_are_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_claim_whose_response_is_lost_does_not_count_as_an_execution() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut server = TestServer::start(&proxy.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;
@@ -84,8 +88,9 @@ async fn a_claim_whose_response_is_lost_does_not_count_as_an_execution() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_claim_that_stalls_times_out_and_frees_its_connection() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let proxy = Proxy::start(&postgres).await;
     let mut settings = patient_settings();
     (settings.timeout, settings.connections) = (Duration::from_secs(4), 1);
@@ -98,8 +103,9 @@ async fn a_claim_that_stalls_times_out_and_frees_its_connection() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_server_does_not_write_to_a_store_that_was_created_anew() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
 
     postgres.sql("DROP SCHEMA rpcnet CASCADE");

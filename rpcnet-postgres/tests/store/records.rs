@@ -8,8 +8,9 @@ use rpcnet_postgres::{PostgresStore, sqlx::Executor, test_server::TestPostgres};
 use crate::bank::*;
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_store_conforms() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
 
     check_store(async |window| {
         let database = format!("d{}", Uuid::new_v4().simple());
@@ -23,8 +24,9 @@ async fn the_store_conforms() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_loser_of_a_claim_race_gets_the_response_of_the_winner() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let call = server.start_cheque(1).await;
     server.pay(call, 1).await.unwrap();
@@ -42,8 +44,9 @@ async fn the_loser_of_a_claim_race_gets_the_response_of_the_winner() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_expired_lease_is_unknown_until_its_server_responds_after_all() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut paused = TestServer::start(&postgres.url()).await;
     let mut other = TestServer::start(&postgres.url()).await;
 
@@ -56,8 +59,9 @@ async fn an_expired_lease_is_unknown_until_its_server_responds_after_all() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_response_above_the_limit_is_sent_but_not_recorded() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut settings = patient_settings();
     settings.response_bytes_max = 16;
     let mut server = TestServer::start_with(&postgres.url(), settings).await;
@@ -72,8 +76,9 @@ async fn a_response_above_the_limit_is_sent_but_not_recorded() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn expiry_works_in_batches_skips_locked_rows_and_keeps_records_for_their_own_window() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     server.start_cheque(1).await.finish(Ok(1)).await.unwrap();
     let _running = server.start_cheque(2).await;
@@ -97,8 +102,9 @@ async fn expiry_works_in_batches_skips_locked_rows_and_keeps_records_for_their_o
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_retry_without_a_record_is_rejected_after_a_restore() {
-    let Some(postgres) = start_postgres() else { return };
+    let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;
     let retrying = server.client.with(CallOptions::new().first_sent_at(Instant::now()));
 
@@ -113,9 +119,10 @@ async fn a_retry_without_a_record_is_rejected_after_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_claim_is_durable_unless_both_the_settings_and_the_method_allow_otherwise() {
     // Durable commits wait for this standby forever.
-    let Some(postgres) = TestPostgres::start_with(&["synchronous_standby_names=absent"]) else { return };
+    let postgres = TestPostgres::spawn_with(&["synchronous_standby_names=absent"]);
     postgres.sql(&format!("SET synchronous_commit = local; {}", PostgresStore::schema()));
 
     let mut settings = patient_settings();

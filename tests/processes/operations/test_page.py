@@ -56,7 +56,7 @@ class ChainOfServices(PageTest):
     def start_tier(self, label: str, seed: str) -> tuple[str, str]:
         """Starts a tier of `rpcnet-cli/tests/cli/tier.rs`, and returns the URL of its page and its gossip address."""
         programs = (path for path in PROGRAM.parent.glob("deps/cli-*") if not path.suffix)
-        command = [str(max(programs, key=os.path.getmtime)), "node::run", "--exact", "--ignored", "--nocapture"]
+        command = [str(max(programs, key=os.path.getmtime)), "node::as_child_process", "--exact", "--ignored", "--nocapture"]
         variables = {"TEST_NODE": "tier errors", "RPCNET_LABEL": label, "RPCNET_SEEDS": seed, "RUST_LOG": "off"}
         tier = self.enterContext(subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         self.addCleanup(tier.kill)

@@ -7,17 +7,15 @@ use rpcnet::{
     prelude::*,
     store::{RecordStore, RedisSettings, RedisStore},
 };
-use rpcnet_tests::redis::{DURABLE, RedisNode, ReplicatedRedis, is_installed, wait_until};
+use rpcnet_tests::redis::{DURABLE, RedisNode, ReplicatedRedis, wait_until};
 
 use crate::payments::{Log, TestServer, eventually};
 
 const LOSS_WARNING: &str = "records of keyed calls may be lost";
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn return_to_a_snapshot_is_detected() {
-    if !is_installed() {
-        return;
-    }
     let (log, mut redis) = (Log::capture(), RedisNode::start(""));
     let server = TestServer::start(&redis.url()).await;
 
@@ -38,10 +36,8 @@ async fn return_to_a_snapshot_is_detected() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn write_that_a_failover_has_lost_is_detected_by_a_new_server() {
-    if !is_installed() {
-        return;
-    }
     let (log, mut primary) = (Log::capture(), RedisNode::start("repl-diskless-sync-delay 0"));
     let server = TestServer::start(&primary.url()).await;
     let replicated = server.pay().await;
@@ -70,10 +66,8 @@ fn evict_a_cache_entry(redis: &RedisNode) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn evictions_of_keys_with_a_ttl_are_no_loss() {
-    if !is_installed() {
-        return;
-    }
     let (log, redis) = (Log::capture(), RedisNode::start("maxmemory 100mb\nmaxmemory-policy volatile-lru"));
     let server = TestServer::start(&redis.url()).await;
     let payment = server.pay().await;
@@ -86,10 +80,8 @@ async fn evictions_of_keys_with_a_ttl_are_no_loss() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn writes_to_a_former_primary_after_the_promotion_count_as_lost() {
-    if !is_installed() {
-        return;
-    }
     let former = RedisNode::start("repl-diskless-sync-delay 0");
     let replica =
         RedisNode::start(&format!("replicaof {} {}", former.address().ip(), former.address().port()));
@@ -114,10 +106,8 @@ async fn writes_to_a_former_primary_after_the_promotion_count_as_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn no_retry_runs_twice_after_a_planned_failover_during_which_a_server_starts() {
-    if !is_installed() {
-        return;
-    }
     let redis = ReplicatedRedis::with_sentinels("");
     let first = TestServer::start(&redis.url()).await;
     let former = &redis.pair[redis.wait_until_stable()];
@@ -156,19 +146,18 @@ async fn no_retry_runs_twice_after_a_planned_failover_during_which_a_server_star
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retry_finds_its_record_on_a_primary_that_a_sentinel_has_just_named() {
+#[ignore = "needs Redis, and waits long in real time"]
+async fn long_test_retry_finds_its_record_on_a_primary_that_a_sentinel_has_just_named() {
     check_retry_after_switch_over(|_| {}).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retry_asks_a_sentinel_that_has_closed_its_connection() {
+#[ignore = "needs Redis, and waits long in real time"]
+async fn long_test_retry_asks_a_sentinel_that_has_closed_its_connection() {
     check_retry_after_switch_over(|sentinel| _ = sentinel.command("CLIENT KILL TYPE normal")).await;
 }
 
 async fn check_retry_after_switch_over(before_retry: fn(&RedisNode)) {
-    if std::env::var_os("RPCNET_LONG_TESTS").is_none() || !is_installed() {
-        return;
-    }
     let redis = ReplicatedRedis::with_sentinels("");
     let server = TestServer::start(&redis.url()).await;
     let promoted = &redis.pair[1 - redis.wait_until_stable()];
@@ -187,10 +176,8 @@ async fn check_retry_after_switch_over(before_retry: fn(&RedisNode)) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn eviction_that_is_turned_on_later_is_detected() {
-    if !is_installed() {
-        return;
-    }
     let (log, redis) = (Log::capture(), RedisNode::start(""));
     let server = TestServer::start(&redis.url()).await;
     let oldest = server.pay().await;
@@ -208,10 +195,8 @@ async fn eviction_that_is_turned_on_later_is_detected() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn policy_that_can_evict_records_is_logged_before_a_loss() {
-    if !is_installed() {
-        return;
-    }
     let (log, redis) = (Log::capture(), RedisNode::start("maxmemory-policy allkeys-lru"));
     let url = format!("{}?timeout=60", redis.url());
     let store = RedisStore::connect(&url, RedisSettings::default()).await.unwrap();
@@ -224,10 +209,8 @@ async fn policy_that_can_evict_records_is_logged_before_a_loss() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn no_retry_runs_twice_while_redis_evicts_any_keys() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("");
     let server = TestServer::start(&redis.url()).await;
     redis.run("CONFIG SET maxmemory-policy allkeys-random maxmemory 2mb");
@@ -243,10 +226,8 @@ async fn no_retry_runs_twice_while_redis_evicts_any_keys() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn settings_that_can_lose_records_cause_a_warning_at_the_start() {
-    if !is_installed() {
-        return;
-    }
     for (settings, is_unsafe) in
         [("", true), ("appendonly yes\nappendfsync everysec", true), (DURABLE, false)]
     {

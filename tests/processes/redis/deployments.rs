@@ -9,7 +9,7 @@ use rpcnet::{
     transport::tls::development::CertificateAuthority,
 };
 use rpcnet_tests::{
-    redis::{RedisNode, ReplicatedRedis, is_installed},
+    redis::{RedisNode, ReplicatedRedis},
     repository::read_file,
 };
 
@@ -54,10 +54,8 @@ async fn check_failovers(mut redis: ReplicatedRedis, query: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn store_follows_the_failovers_of_sentinel() {
-    if !is_installed() {
-        return;
-    }
     let redis = ReplicatedRedis::with_sentinels("");
     for node in &redis.pair {
         node.run(&user_of_the_book().replacen("user", "ACL SETUSER", 1));
@@ -82,17 +80,14 @@ async fn store_follows_the_failovers_of_sentinel() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn store_follows_the_failovers_of_a_cluster() {
-    if is_installed() {
-        check_failovers(ReplicatedRedis::cluster(&user_of_the_book()), "").await;
-    }
+    check_failovers(ReplicatedRedis::cluster(&user_of_the_book()), "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn records_are_unavailable_but_complete_while_their_slot_moves() {
-    if !is_installed() {
-        return;
-    }
     let redis = ReplicatedRedis::cluster("");
     let server = TestServer::start(&redis.voters[1].url()).await;
     let payment = server.pay().await;
@@ -123,10 +118,8 @@ async fn records_are_unavailable_but_complete_while_their_slot_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn nothing_runs_without_the_confirmation_of_the_replica() {
-    if !is_installed() {
-        return;
-    }
     let primary = RedisNode::start("repl-diskless-sync-delay 0");
     let mut replica =
         RedisNode::start(&format!("replicaof {} {}", primary.address().ip(), primary.address().port()));
@@ -167,10 +160,8 @@ fn mutual_tls(folder: &Path) -> (String, RedisSettings) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn tls_works_with_a_server_sentinels_and_a_cluster() {
-    if !is_installed() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let (of_servers, settings) = mutual_tls(folder.path());
     let check = async |url: String| {
@@ -210,10 +201,8 @@ async fn timeout_of_a_handshake_names_tls() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn errors_and_logs_contain_no_password() {
-    if !is_installed() {
-        return;
-    }
     let (log, mut redis) = (Log::capture(), RedisNode::start("requirepass other"));
     let urls = [
         format!("redis+unix://{}?pass=secret", redis.socket().display()),
@@ -233,10 +222,8 @@ async fn errors_and_logs_contain_no_password() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn namespaces_separate_applications_and_an_unknown_parameter_changes_nothing() {
-    if !is_installed() {
-        return;
-    }
     let (log, redis) = (Log::capture(), RedisNode::start("user shop on >secret ~{rpcnet_shop}* +@all"));
     let payment = TestServer::start(&redis.url()).await.pay().await;
 
@@ -255,10 +242,8 @@ async fn namespaces_separate_applications_and_an_unknown_parameter_changes_nothi
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn url_carries_each_setting() {
-    if !is_installed() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let (of_server, mut expected) = mutual_tls(folder.path());
     let redis = RedisNode::start(&of_server);
@@ -282,10 +267,8 @@ async fn url_carries_each_setting() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn replica_or_user_that_can_only_read_is_refused() {
-    if !is_installed() {
-        return;
-    }
     let primary = RedisNode::start("user reader on >secret ~* +@all -@write");
     let replica =
         RedisNode::start(&format!("replicaof {} {}", primary.address().ip(), primary.address().port()));

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use rpcnet::{Executed, Reason, prelude::*, store::RedisSettings};
 use rpcnet_postgres::test_proxy::TestProxy;
-use rpcnet_tests::redis::{DURABLE, RedisNode, is_installed};
+use rpcnet_tests::redis::{DURABLE, RedisNode};
 
 use crate::payments::{Log, TestServer, eventually, wait_for};
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn full_redis_replays_and_accepts_calls_after_records_have_expired() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("maxmemory 4mb");
     let server = TestServer::start(&redis.url()).await;
     let first = server.pay().await;
@@ -42,10 +40,8 @@ async fn full_redis_replays_and_accepts_calls_after_records_have_expired() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn connection_to_a_replica_is_replaced() {
-    if !is_installed() {
-        return;
-    }
     let (old, new) = (RedisNode::start(""), RedisNode::start(""));
 
     // The link stands for a name or a proxy that follows the primary.
@@ -64,10 +60,8 @@ async fn connection_to_a_replica_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn server_reconnects_after_a_refused_login() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("user app on >secret ~* +@all");
     let server = TestServer::start(&format!("redis://app:secret@{}", redis.address())).await;
     let payment = server.pay().await;
@@ -82,10 +76,8 @@ async fn server_reconnects_after_a_refused_login() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn running_server_recovers_after_a_new_one_has_created_the_store_again() {
-    if !is_installed() {
-        return;
-    }
     let mut redis = RedisNode::start("user app on >secret ~* +@all");
     let running = TestServer::start(&format!("redis://app:secret@{}", redis.address())).await;
     let lost = running.pay().await;
@@ -103,10 +95,8 @@ async fn running_server_recovers_after_a_new_one_has_created_the_store_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn claim_that_timed_out_is_released() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("");
     let (server, other) = (TestServer::start(&redis.url()).await, TestServer::start(&redis.url()).await);
     server.pay().await;
@@ -122,10 +112,8 @@ async fn claim_that_timed_out_is_released() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn response_is_recorded_after_a_restart_of_redis() {
-    if !is_installed() {
-        return;
-    }
     let mut redis = RedisNode::start(DURABLE);
     let mut settings = RedisSettings::default();
     settings.finish_timeout = Duration::from_secs(60);
@@ -147,10 +135,8 @@ async fn response_is_recorded_after_a_restart_of_redis() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn caller_gets_the_response_and_no_details_while_redis_stays_down() {
-    if !is_installed() {
-        return;
-    }
     let (log, mut redis) = (Log::capture(), RedisNode::start(""));
     let server = TestServer::start(&redis.url()).await;
 
@@ -168,10 +154,8 @@ async fn caller_gets_the_response_and_no_details_while_redis_stays_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
 async fn stall_that_is_longer_than_the_lease_causes_no_rerun() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("");
     let proxies = [(); 2].map(|()| TestProxy::start(redis.socket(), Duration::ZERO));
     let holder = TestServer::start(&format!("redis://{}", proxies[0].address())).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rpcnet::{CallOptions, Executed, Reason, prelude::*, store::RedisSettings};
 use rpcnet_cluster::{ResilientClient, WorkerRegistry, health_dashboard};
-use rpcnet_tests::redis::{RedisNode, is_installed};
+use rpcnet_tests::redis::RedisNode;
 use tokio::task::JoinSet;
 
 use crate::payments::{PaymentsClient, TestServer, wait_for};
@@ -19,10 +19,8 @@ fn ejected_count(registry: &WorkerRegistry) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn running_calls_of_a_killed_worker_run_again_within_the_default_deadline() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("");
     let survivor = TestServer::start(&redis.url()).await;
 
@@ -51,10 +49,8 @@ async fn running_calls_of_a_killed_worker_run_again_within_the_default_deadline(
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn timeout_that_waited_for_a_lease_names_it_and_ejects_no_worker() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("");
     let mut settings = RedisSettings::default();
     settings.lease = Duration::from_secs(600);
@@ -84,10 +80,8 @@ async fn timeout_that_waited_for_a_lease_names_it_and_ejects_no_worker() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn worker_without_its_store_loses_new_calls_and_retries() {
-    if !is_installed() {
-        return;
-    }
     let redis = RedisNode::start("user app on >secret ~* +@all");
     let healthy = TestServer::start(&redis.url()).await;
     let broken = TestServer::start(&format!("redis://app:secret@{}", redis.address())).await;

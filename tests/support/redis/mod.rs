@@ -3,9 +3,7 @@
 mod node;
 
 use std::{
-    io::Write as _,
     net::SocketAddr,
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -20,26 +18,6 @@ const FAILURE_MILLIS: u32 = 1_000;
 
 /// Generous, because a sentinel on an overloaded machine does nothing for 30 s.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Returns whether Redis is installed. Otherwise reports that the test is skipped, or panics if the variable `CI` is set.
-pub fn is_installed() -> bool {
-    let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
-    let Some(missing) = ["redis-server", "redis-sentinel", "redis-cli"].into_iter().find(is_missing) else {
-        return true;
-    };
-    assert!(
-        std::env::var_os("CI").is_none(),
-        "cannot start `{missing}`: install it, because CI must not skip tests"
-    );
-
-    // The test harness hides the output of `eprintln!`.
-    let _ = writeln!(
-        std::io::stderr(),
-        "skipped {}: `{missing}` is not installed",
-        std::thread::current().name().unwrap_or("a test")
-    );
-    false
-}
 
 /// Blocks until `condition` is true. Panics after two minutes.
 pub fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {

@@ -81,7 +81,7 @@ impl Stock for () {}
 /// A worker that calls itself, and has no code for traces.
 #[tokio::test]
 #[ignore = "another test starts it as a process"]
-async fn app_program() -> rpcnet::Result<()> {
+async fn app_as_child_process() -> rpcnet::Result<()> {
     let app = App::from_env()?.bind().await?;
     let (stock, server) = (StockClient::new(app.client()), app.server().ok_or("no server")?.handle());
 
@@ -100,7 +100,7 @@ async fn an_app_follows_the_standard_variables() {
     let run = async |name: &str, value: &str| {
         let mut program = Command::new(std::env::current_exe().unwrap());
         program
-            .args(["otlp::app_program", "--exact", "--ignored", "--nocapture"])
+            .args(["otlp::app_as_child_process", "--exact", "--ignored", "--nocapture"])
             .env_clear()
             .envs(system_root());
         program.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).env(name, value).output().await.unwrap()
@@ -146,7 +146,7 @@ async fn an_app_follows_the_standard_variables() {
 /// A caller that ends after one span.
 #[tokio::test]
 #[ignore = "another test starts it as a process"]
-async fn caller_program() -> rpcnet::Result<()> {
+async fn caller_as_child_process() -> rpcnet::Result<()> {
     let server = Server::builder().service(StockServer::new(())).bind("127.0.0.1:0").await?;
     let settings = App::from_vars([("RPCNET_WORKERS", server.local_addr().to_string())])?;
     tokio::spawn(server.serve());
@@ -179,7 +179,7 @@ async fn a_caller_flushes_its_spans_to_a_trusted_https_endpoint() -> rpcnet::Res
 
         let mut program = Command::new(std::env::current_exe()?);
         program
-            .args(["otlp::caller_program", "--exact", "--ignored", "--nocapture"])
+            .args(["otlp::caller_as_child_process", "--exact", "--ignored", "--nocapture"])
             .env_clear()
             .envs(system_root());
         program

@@ -5,7 +5,7 @@ use std::{env, process::Command};
 use rpcnet::Server;
 
 use super::*;
-use crate::{Balancer, ResilientClient, WorkerRegistry, test_support::environment::skip};
+use crate::{Balancer, ResilientClient, WorkerRegistry};
 
 const IN_NAMESPACE: &str = "RPCNET_TEST_IN_NAMESPACE";
 const SET_UP: &str =
@@ -13,22 +13,17 @@ const SET_UP: &str =
 
 /// Runs the current test again in a new namespace.
 fn rerun_in_namespace() {
-    let unshare = |script: &str| {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--net", "sh", "-c", script]).env(IN_NAMESPACE, "1");
-        command
-    };
-    if !unshare(SET_UP).output().is_ok_and(|output| output.status.success()) {
-        return skip("needs `ip` and network namespaces with IPv6");
-    }
+    let script = format!("{SET_UP} && exec \"$0\" --ignored --exact \"$1\"");
+    let mut test = Command::new("unshare");
+    test.args(["--map-root-user", "--net", "sh", "-c", &script]).env(IN_NAMESPACE, "1");
+    test.arg(env::current_exe().unwrap()).arg(std::thread::current().name().unwrap());
 
-    let mut test = unshare(&format!("{SET_UP} && exec \"$0\" --exact \"$1\""));
-    let output = test.arg(env::current_exe().unwrap()).arg(std::thread::current().name().unwrap()).output();
-    let output = String::from_utf8(output.unwrap().stdout).unwrap();
-    assert!(output.contains("1 passed"), "{output}");
+    let output = test.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
 }
 
 #[tokio::test]
+#[ignore = "needs `ip` and network namespaces with IPv6"]
 async fn nodes_join_and_call_each_other_with_the_number_or_name_of_the_interface() {
     if env::var_os(IN_NAMESPACE).is_none() {
         return rerun_in_namespace();

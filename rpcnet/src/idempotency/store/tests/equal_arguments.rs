@@ -11,7 +11,9 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Caller, Case, Encoding, limits, order, request_id, start_server, with_each_store};
+use super::{
+    Caller, Case, Encoding, StoreKind, limits, order, request_id, start_server, test_each_store, with_store,
+};
 use crate::{
     CallInvoker, CallOptions, Codec, InProcessChannel, Reason, Request, Server, ServerBuilder, rpc_trait,
 };
@@ -82,18 +84,16 @@ async fn check_retries(builder: ServerBuilder) {
     }
 }
 
-#[tokio::test]
-async fn equal_arguments_are_a_retry_in_each_store() {
+async fn equal_arguments_are_a_retry_in_each_store(kind: StoreKind) {
     check_retries(Server::builder()).await;
-    with_each_store("92f950c", limits(), async |store| check_retries(Server::builder().store(store)).await)
+    with_store(kind, "92f950c", limits(), async |store| check_retries(Server::builder().store(store)).await)
         .await;
 }
 
 /// The bincode of `Some(0)` is that of `None` after the byte 1, which `2b7d8f3` has put in front of the arguments.
-#[tokio::test]
-async fn json_matches_only_the_old_records_of_equal_arguments() {
+async fn json_matches_only_the_old_records_of_equal_arguments(kind: StoreKind) {
     for release in ["2b7d8f3", "92f950c", "f9a3adc4", "17f69c7e"] {
-        with_each_store(release, limits(), async |store| {
+        with_store(kind, release, limits(), async |store| {
             let server = start_server(Arc::clone(&store)).await;
             let channel = server.channel(Caller::Anonymous).connect_lazy();
             let id = request_id(Encoding::Bincode, Caller::Anonymous, Case::AppError);
@@ -111,9 +111,8 @@ async fn json_matches_only_the_old_records_of_equal_arguments() {
 }
 
 /// The order contains a map, so only the value fingerprint of the record matches its JSON.
-#[tokio::test]
-async fn equal_arguments_match_the_value_fingerprints_of_f9a3adc4() {
-    with_each_store("f9a3adc4", limits(), async |store| {
+async fn equal_arguments_match_the_value_fingerprints_of_f9a3adc4(kind: StoreKind) {
+    with_store(kind, "f9a3adc4", limits(), async |store| {
         let server = start_server(store).await;
         let channel = server.channel(Caller::Anonymous).connect_lazy();
         let id = request_id(Encoding::Bincode, Caller::Anonymous, Case::Ok);
@@ -129,3 +128,9 @@ async fn equal_arguments_match_the_value_fingerprints_of_f9a3adc4() {
     })
     .await;
 }
+
+test_each_store!(
+    equal_arguments_are_a_retry_in_each_store,
+    json_matches_only_the_old_records_of_equal_arguments,
+    equal_arguments_match_the_value_fingerprints_of_f9a3adc4,
+);

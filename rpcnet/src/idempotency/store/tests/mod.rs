@@ -33,13 +33,48 @@ fn limits() -> CacheLimits {
     CacheLimits { window: Duration::MAX, ..CacheLimits::default() }
 }
 
-/// Runs `check` on redb and on Redis, each with the records of `release`.
-async fn with_each_store(release: &str, limits: CacheLimits, check: impl AsyncFn(Arc<dyn RecordStore>)) {
-    let folder = tempfile::tempdir().unwrap();
-    check(Arc::new(redb_format::restore(&folder, release, limits))).await;
+#[derive(Clone, Copy)]
+enum StoreKind {
+    Redb,
+    Redis,
+}
 
-    let Some(redis) = TestRedis::start(&[]) else { return };
-    check(Arc::new(redis_format::restore(&redis, release, limits).await)).await;
+/// Makes two tests of each function with a [`StoreKind`], because only one of them runs without Redis.
+macro_rules! test_each_store {
+    ($($name:ident),+ $(,)?) => {$(
+        mod $name {
+            #[tokio::test]
+            async fn redb() {
+                super::$name(super::StoreKind::Redb).await;
+            }
+
+            #[tokio::test]
+            #[ignore = "needs Redis"]
+            async fn redis() {
+                super::$name(super::StoreKind::Redis).await;
+            }
+        }
+    )+};
+}
+use test_each_store;
+
+/// Runs `check` on a store with the records of `release`.
+async fn with_store(
+    kind: StoreKind,
+    release: &str,
+    limits: CacheLimits,
+    check: impl AsyncFn(Arc<dyn RecordStore>),
+) {
+    match kind {
+        StoreKind::Redb => {
+            let folder = tempfile::tempdir().unwrap();
+            check(Arc::new(redb_format::restore(&folder, release, limits))).await;
+        }
+        StoreKind::Redis => {
+            let redis = TestRedis::start(&[]);
+            check(Arc::new(redis_format::restore(&redis, release, limits).await)).await;
+        }
+    }
 }
 
 async fn start_server(store: Arc<dyn RecordStore>) -> TestServer {
@@ -83,10 +118,9 @@ const ENCODINGS: &[Encoding] = &[Encoding::Bincode, Encoding::Postcard, Encoding
 const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsName];
 const NEW_IDENTITY: [Caller; 3] = [Caller::Token, Caller::CommonName, Caller::TokenAndUri];
 
-#[tokio::test]
-async fn records_since_92f950c_are_replayed() {
+async fn records_since_92f950c_are_replayed(kind: StoreKind) {
     for release in ["92f950c", "f9a3adc4", "17f69c7e"] {
-        with_each_store(release, limits(), async |store| {
+        with_store(kind, release, limits(), async |store| {
             let server = start_server(store).await;
             repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;
             repeat_calls(&server, &[Encoding::Bincode], NEW_IDENTITY, recorded_result).await;
@@ -95,30 +129,27 @@ async fn records_since_92f950c_are_replayed() {
     }
 }
 
-#[tokio::test]
-async fn records_of_2b7d8f3_are_replayed() {
-    with_each_store("2b7d8f3", limits(), async |store| {
+async fn records_of_2b7d8f3_are_replayed(kind: StoreKind) {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         repeat_calls(&start_server(store).await, ENCODINGS, SAME_IDENTITY, recorded_result).await;
     })
     .await;
 }
 
-#[tokio::test]
-async fn request_of_a_caller_without_an_identity_in_2b7d8f3_does_not_run_again() {
+async fn request_of_a_caller_without_an_identity_in_2b7d8f3_does_not_run_again(kind: StoreKind) {
     let expected = |case| match case {
         Case::Panicked | Case::Unfinished | Case::UnfinishedRerun => recorded_result(case),
         _ => Err(Reason::AlreadyCompleted),
     };
-    with_each_store("2b7d8f3", limits(), async |store| {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         repeat_calls(&start_server(store).await, ENCODINGS, NEW_IDENTITY, expected).await;
     })
     .await;
 }
 
 /// The bincode of `Some(0)` is that of `None` after the byte 1, which `2b7d8f3` has put in front of the arguments.
-#[tokio::test]
-async fn other_arguments_are_rejected_in_a_store_with_both_forms() {
-    with_each_store("2b7d8f3", limits(), async |store| {
+async fn other_arguments_are_rejected_in_a_store_with_both_forms(kind: StoreKind) {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         let server = start_server(store).await;
         for caller in [Caller::Anonymous, Caller::Uri, Caller::Token] {
             let client = client(&server, caller);
@@ -137,9 +168,8 @@ async fn other_arguments_are_rejected_in_a_store_with_both_forms() {
     .await;
 }
 
-#[tokio::test]
-async fn callers_do_not_share_the_ids_of_new_requests() {
-    with_each_store("2b7d8f3", limits(), async |store| {
+async fn callers_do_not_share_the_ids_of_new_requests(kind: StoreKind) {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         let server = start_server(store).await;
         for case in [Case::Ok, Case::Renamed, Case::Panicked] {
             for caller in [Caller::Anonymous, Caller::Uri, Caller::CommonName, Caller::Token] {
@@ -152,9 +182,8 @@ async fn callers_do_not_share_the_ids_of_new_requests() {
     .await;
 }
 
-#[tokio::test]
-async fn old_record_of_an_identified_caller_is_not_replayed_to_another_caller() {
-    with_each_store("2b7d8f3", limits(), async |store| {
+async fn old_record_of_an_identified_caller_is_not_replayed_to_another_caller(kind: StoreKind) {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         let server = start_server(store).await;
         let id = request_id(Encoding::Bincode, Caller::Uri, Case::Renamed);
         for caller in [Caller::Anonymous, Caller::DnsName, Caller::Token] {
@@ -165,8 +194,7 @@ async fn old_record_of_an_identified_caller_is_not_replayed_to_another_caller() 
     .await;
 }
 
-#[tokio::test]
-async fn client_of_another_version_gets_the_response_that_2b7d8f3_has_recorded() {
+async fn client_of_another_version_gets_the_response_that_2b7d8f3_has_recorded(kind: StoreKind) {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Receipt {
         cents: u64,
@@ -177,7 +205,7 @@ async fn client_of_another_version_gets_the_response_that_2b7d8f3_has_recorded()
         async fn pay(&self, request_id: Uuid, fee: u64, order: payments::Order) -> crate::Result<Receipt>;
     }
 
-    with_each_store("2b7d8f3", limits(), async |store| {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         let server = start_server(store).await;
         let client = CheckoutClient::new(server.channel(Caller::Anonymous).connect_lazy());
         for &encoding in ENCODINGS {
@@ -189,11 +217,10 @@ async fn client_of_another_version_gets_the_response_that_2b7d8f3_has_recorded()
     .await;
 }
 
-#[tokio::test]
-async fn anonymous_records_of_2b7d8f3_make_room_for_new_ones() {
+async fn anonymous_records_of_2b7d8f3_make_room_for_new_ones(kind: StoreKind) {
     let limits =
         CacheLimits { entries_max: 100, caller_percent: 10, when_full: WhenFull::BestEffort, ..limits() };
-    with_each_store("2b7d8f3", limits, async |store| {
+    with_store(kind, "2b7d8f3", limits, async |store| {
         let server = start_server(store).await;
         let first_id = Uuid::from_u128(1);
         for id in 1..=10 {
@@ -230,9 +257,8 @@ impl RecordStore for CountingStore {
     }
 }
 
-#[tokio::test]
-async fn new_request_and_its_repeat_take_one_claim_each() {
-    with_each_store("2b7d8f3", limits(), async |store| {
+async fn new_request_and_its_repeat_take_one_claim_each(kind: StoreKind) {
+    with_store(kind, "2b7d8f3", limits(), async |store| {
         let store = Arc::new(CountingStore(store, 0.into()));
         let server = start_server(store.clone()).await;
         for claims in 1..=2 {
@@ -242,3 +268,15 @@ async fn new_request_and_its_repeat_take_one_claim_each() {
     })
     .await;
 }
+
+test_each_store!(
+    records_since_92f950c_are_replayed,
+    records_of_2b7d8f3_are_replayed,
+    request_of_a_caller_without_an_identity_in_2b7d8f3_does_not_run_again,
+    other_arguments_are_rejected_in_a_store_with_both_forms,
+    callers_do_not_share_the_ids_of_new_requests,
+    old_record_of_an_identified_caller_is_not_replayed_to_another_caller,
+    client_of_another_version_gets_the_response_that_2b7d8f3_has_recorded,
+    anonymous_records_of_2b7d8f3_make_room_for_new_ones,
+    new_request_and_its_repeat_take_one_claim_each,
+);

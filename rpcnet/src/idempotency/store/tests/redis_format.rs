@@ -86,8 +86,9 @@ async fn record_like(redis: &TestRedis, release: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn same_calls_write_the_same_keys_as_f9a3adc4() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
+    let redis = TestRedis::start(&[]);
 
     // These fields describe the instance of Redis, which the test has flushed.
     let of_instance = [" history ", " evictions ", " lost_at ", " loss "];
@@ -101,8 +102,9 @@ async fn same_calls_write_the_same_keys_as_f9a3adc4() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
+    let redis = TestRedis::start(&[]);
 
     let mut written = record_like(&redis, "92f950c").await;
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
@@ -115,9 +117,10 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn scripts_of_92f950c_and_f9a3adc4_share_the_keys_with_this_release() {
     for release in ["92f950c", "f9a3adc4"] {
-        let Some(redis) = TestRedis::start(&[]) else { return };
+        let redis = TestRedis::start(&[]);
         let new = redis.connect_store(settings(limits())).await;
         let old =
             redis.connect_store(settings(limits())).await.with_script(&read_text(release, "records.lua"));
@@ -138,12 +141,13 @@ async fn scripts_of_92f950c_and_f9a3adc4_share_the_keys_with_this_release() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn short_window_of_one_release_does_not_delete_the_records_of_the_other() {
     let with_window = |window| settings(CacheLimits { window, ..limits() });
     let (short, long) = (Duration::from_millis(1), Duration::from_secs(300));
 
     for (new_window, old_window) in [(short, long), (long, short)] {
-        let Some(redis) = TestRedis::start(&[]) else { return };
+        let redis = TestRedis::start(&[]);
         let new = redis.connect_store(with_window(new_window)).await;
         let old = redis
             .connect_store(with_window(old_window))
@@ -163,8 +167,9 @@ async fn short_window_of_one_release_does_not_delete_the_records_of_the_other() 
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn keys_of_a_newer_version_are_refused_and_unchanged() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
+    let redis = TestRedis::start(&[]);
     let settings = RedisSettings { when_unavailable: WhenUnavailable::RunUnrecorded, ..settings(limits()) };
     let server = start_server(Arc::new(redis.connect_store(settings.clone()).await)).await;
     query::<()>(&redis.url(), &["HSET", "{rpcnet}:meta", "version", "2"]);
@@ -193,11 +198,12 @@ fn run_script_of_2b7d8f3(
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn repeat_waits_for_a_request_that_is_running_in_2b7d8f3() {
     for (caller, expected) in
         [(Caller::Anonymous, Ok("false".to_owned())), (Caller::Token, Err(Reason::AlreadyCompleted))]
     {
-        let Some(redis) = TestRedis::start(&[]) else { return };
+        let redis = TestRedis::start(&[]);
         let store = restore(&redis, "2b7d8f3", limits()).await;
         let running: Vec<String> = query(&redis.url(), &["ZRANGE", "{rpcnet}:running", "0", "-1"]);
         for record in &running {
@@ -227,8 +233,9 @@ async fn repeat_waits_for_a_request_that_is_running_in_2b7d8f3() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
+    let redis = TestRedis::start(&[]);
     let limits =
         CacheLimits { entries_max: 100, caller_percent: 2, when_full: WhenFull::BestEffort, ..limits() };
     let store = redis.connect_store(settings(limits)).await;
@@ -252,8 +259,9 @@ async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_namespace_of_17f69c7e_keeps_its_records_and_its_cluster() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
+    let redis = TestRedis::start(&[]);
     load(&redis, &read_text("17f69c7e", "namespace.redis"));
 
     let store =

@@ -32,10 +32,14 @@ async fn check_log(store: impl RecordStore) {
 }
 
 #[tokio::test]
-async fn each_store_returns_all_entries_of_a_request() {
+async fn redb_returns_all_entries_of_a_request() {
     let folder = tempfile::tempdir().unwrap();
     check_log(RedbStore::open(folder.path().join("records"), CacheLimits::default()).unwrap()).await;
+}
 
-    let Some(redis) = TestRedis::start(&[]) else { return };
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn redis_returns_all_entries_of_a_request() {
+    let redis = TestRedis::start(&[]);
     check_log(redis.connect_store(RedisSettings::default()).await).await;
 }

@@ -39,12 +39,11 @@ impl Ledger {
         Ok(Self::File(NamedTempFile::new()?))
     }
 
-    /// Returns `None` if PostgreSQL is not installed, and the variable `CI` is not set.
     #[cfg(unix)]
-    pub(crate) fn in_postgres() -> Option<Self> {
-        let postgres = TestPostgres::start()?;
+    pub(crate) fn in_postgres() -> Self {
+        let postgres = TestPostgres::spawn();
         postgres.sql("CREATE TABLE ledger (order_number bigint, receipt text)");
-        Some(Self::Postgres(postgres))
+        Self::Postgres(postgres)
     }
 
     pub(crate) fn worker_argument(&self) -> String {

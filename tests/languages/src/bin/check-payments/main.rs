@@ -49,11 +49,10 @@ enum Arguments {
 async fn main() -> Result<()> {
     let (ledger, client) = match Arguments::parse() {
         Arguments::Schema { file } => return Ok(fs::write(file, Schema::of::<PaymentsClient>().to_json())?),
-        Arguments::Memory { client } => (Some(Ledger::in_file()?), client),
+        Arguments::Memory { client } => (Ledger::in_file()?, client),
         #[cfg(unix)]
         Arguments::Postgres { client } => (Ledger::in_postgres(), client),
     };
-    let Some(ledger) = ledger else { return Ok(()) };
 
     let run = tokio::time::timeout(TIMEOUT, run(&ledger, &client));
     let outcomes = run.await.context("the payments did not end")??;

@@ -121,7 +121,7 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
     let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
     let Size { orders, interval, pauses } = if sweep::is_complete() { COMPLETE } else { SHORT };
 
-    let postgres = TestPostgres::start_with(&["max_connections=200"]).ok_or("PostgreSQL is not installed")?;
+    let postgres = TestPostgres::spawn_with(&["max_connections=200"]);
     postgres.sql("CREATE TABLE effects (tier text, number integer, charge integer)");
 
     let folder = tempfile::tempdir()?;

@@ -77,7 +77,7 @@ impl Ledger for LedgerService {
 }
 
 pub(super) fn start() -> Result<Box<dyn Database>, String> {
-    let server = TestPostgres::start().ok_or("install the package `postgresql`")?;
+    let server = TestPostgres::spawn();
     server.sql(TABLES);
     Ok(Box::new(HostedPostgres {
         network: TestProxy::start(server.socket(), Duration::from_millis(1)),

@@ -18,10 +18,6 @@ const NODE_NETWORK: &str = "127.6.3.";
 const PROXY_NETWORK: &str = "127.6.4.";
 
 pub(super) fn start(kind: StoreKind) -> Result<Box<dyn Database>, String> {
-    if !redis::is_installed() {
-        return Err("install the packages `redis-server` and `redis-sentinel`".to_owned());
-    }
-
     Ok(match kind {
         StoreKind::RedisSentinel => Box::new(HostedRedis::new(ReplicatedRedis::with_sentinels(""))),
         StoreKind::RedisCluster => Box::new(HostedRedis::new(ReplicatedRedis::cluster(""))),
