@@ -25,15 +25,6 @@ pub fn is_complete() -> bool {
     env::var_os("RPCNET_LONG_TESTS").is_some()
 }
 
-/// Returns whether this run has the case with this index, if the cases are divided into `parts`. The number in `RPCNET_ROTATION`
-/// selects the part; the default is 0.
-pub fn is_due(index: usize, parts: usize) -> bool {
-    let rotation = env::var("RPCNET_ROTATION").map_or(0, |text| {
-        text.parse().unwrap_or_else(|_| panic!("RPCNET_ROTATION is {text:?}: set it to a whole number"))
-    });
-    is_complete() || index % parts == rotation % parts
-}
-
 /// Returns the result of `run` for each case, in their order.
 ///
 /// Each case has its own thread, so that it does not depend on the cases before it.

@@ -1,8 +1,5 @@
 //! The quantities that a cell measures, and their goals.
 
-/// The change of a value that counts as noise, relative to its distance from a perfect result, or to that of its goal if this is more.
-const NOISE_SHARE: f64 = 0.25;
-
 /// A measured quantity that has a goal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Goal {
@@ -30,7 +27,7 @@ pub(super) struct Definition {
     pub(super) key: &'static str,
     pub(super) description: &'static str,
     pub(super) goal: &'static str,
-    bound: f64,
+    pub(super) bound: f64,
 }
 
 impl Goal {
@@ -77,7 +74,7 @@ impl Goal {
         Definition { key, description, goal, bound }
     }
 
-    /// Returns whether a miss breaks a rule in ARCHITECTURE.md. No committed value excuses that.
+    /// Returns whether a miss breaks a rule in ARCHITECTURE.md.
     pub(super) fn is_rule(self) -> bool {
         matches!(self, Self::ExceededSlots | Self::DoubleRuns)
     }
@@ -94,11 +91,5 @@ impl Goal {
             }
             _ => value,
         }
-    }
-
-    /// Returns whether both values meet the goal or miss it, and differ by no more than noise.
-    pub(super) fn is_unchanged(self, committed: f64, value: f64) -> bool {
-        let scale = self.shortfall(committed).max(self.shortfall(self.definition().bound));
-        self.is_met_by(committed) == self.is_met_by(value) && (value - committed).abs() <= NOISE_SHARE * scale
     }
 }

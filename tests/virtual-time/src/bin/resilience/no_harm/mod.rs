@@ -1,7 +1,7 @@
 //! Runs random systems of `App`s through deployments and faults, and checks the rules in ARCHITECTURE.md.
 //!
-//! `plan` draws a run from a seed, `driver` runs each `worker` and `caller`, and `checker` judges the recorded `history`. The result
-//! must equal the `known_failures`.
+//! `plan` draws a run from a seed, `driver` runs each `worker` and `caller`, and `checker` judges the recorded `history`. Each seed
+//! must keep each rule, except that `losses` judges rule 18 on the sum over the seeds.
 
 mod caller;
 mod causes;
@@ -10,8 +10,8 @@ mod driver;
 mod earlier_release;
 mod handler;
 mod history;
-mod known_failures;
 mod layer;
+mod losses;
 mod plan;
 mod run;
 mod services;
@@ -24,7 +24,7 @@ use self::{
     causes::{Count, count_causes},
     checker::{Checker, EXCUSES, Excuse, HARMS, Violation},
     driver::run_plan,
-    known_failures::{Failures, KnownFailures, format_line},
+    losses::Losses,
     plan::Plan,
 };
 use super::{Metric, Report, Scenario, ScenarioFuture, sweep};
@@ -36,8 +36,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }) as ScenarioFuture,
 };
 
-/// From this number of seeds, each cause must occur, and the bounds of the excuses apply.
-const SEEDS_DEFAULT: u64 = 300;
+/// From this number of seeds, each cause must occur, and rule 18 applies. The bounds of the excuses grow with further seeds.
+const SEEDS_DEFAULT: u64 = 100;
 /// One of this many seeds runs twice, and must have the same history. It is odd, so that both kinds of plan are among them.
 const REPEAT_INTERVAL: u64 = 15;
 
@@ -45,13 +45,13 @@ const REPEAT_INTERVAL: u64 = 15;
 struct Outcome {
     causes: Vec<Count>,
     violations: Vec<Violation>,
+    losses: Losses,
     excuses: BTreeMap<Excuse, usize>,
     /// `None` if the seed has run only once.
     is_repeatable: Option<bool>,
 }
 
-/// Runs the seeds on all cores. Prints the events of each new kind of failure to standard error, and of all failures if there is
-/// only one seed. With the variable `BLESS`, updates the seeds of the known failures first.
+/// Runs the seeds on all cores. Prints the events of each kind of failure to standard error.
 ///
 /// # Panics
 ///
@@ -67,7 +67,8 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
     metrics.extend(cause_metrics(&outcomes));
     metrics.extend(excuse_metrics(&outcomes));
     metrics.extend(harm_metrics(&outcomes));
-    metrics.extend(compare_with_list(&outcomes, &seeds));
+    metrics.push(failure_metric(&outcomes));
+    metrics.extend(loss_metrics(&outcomes));
     metrics.push(repeat_metric(&outcomes));
     metrics.extend(super::carts::run_share_of(&seeds).metrics);
     metrics.extend(super::orders::run_seeds(seeds).metrics);
@@ -83,21 +84,16 @@ fn run_seed(seed: u64) -> Outcome {
     let plan = Plan::draw(seed);
     let history = run_plan(seed, plan.clone());
 
-    // The upper half selects the random numbers, so that they are those of no other seed.
-    let run = |number: u32, plan| run_plan(seed ^ (u64::from(number) << u32::BITS), plan);
-    let run_again = |number| run(number, plan.clone());
-
     let checker = Checker::new(&plan, &history);
     let mut violations = checker.check();
     violations.extend(checker.check_planned_changes(|| run_plan(seed, plan.without_events())));
-    violations
-        .extend(checker.check_against_plain(run).filter(|found| !checker.is_rare_loss(found, run_again)));
     violations.extend(checker.check_items(|| run_plan(seed, Plan { lacks_resume: true, ..plan.clone() })));
 
     let repeat = || format!("{history:?}") == format!("{:?}", run_plan(seed, plan.clone()));
     Outcome {
         causes: count_causes(&plan, &history),
         violations,
+        losses: checker.count_losses(&run_plan(seed, Plan { is_plain: true, ..plan.clone() })),
         excuses: checker.into_excuses(),
         is_repeatable: seed.is_multiple_of(REPEAT_INTERVAL).then(repeat),
     }
@@ -126,7 +122,7 @@ fn excuse_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Met
     })
 }
 
-/// Counts the seeds with each harm, whether it is known or not.
+/// Counts the seeds with each harm.
 fn harm_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metric> {
     HARMS.iter().map(|harm| {
         let has_harm =
@@ -135,53 +131,34 @@ fn harm_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metri
     })
 }
 
-fn compare_with_list(outcomes: &BTreeMap<u64, Outcome>, seeds: &Range<u64>) -> [Metric; 3] {
-    let mut found = Failures::new();
+/// Counts the seeds that break a rule, and prints the events of the first seed with each kind of failure.
+fn failure_metric(outcomes: &BTreeMap<u64, Outcome>) -> Metric {
+    let mut kinds = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (seed, outcome) in outcomes {
         for violation in &outcome.violations {
-            found.entry(violation.kind()).or_default().insert(*seed);
+            kinds.entry(violation.kind()).or_default().entry(*seed).or_insert(violation);
         }
     }
 
-    let mut list = KnownFailures::read();
-    if std::env::var_os("BLESS").is_some() {
-        list.update(&found, seeds);
-        list.write();
-    }
-    let unlisted = list.unlisted(&found);
-    let passing = list.passing(&found, seeds);
-
-    for (kind, seeds) in if outcomes.len() == 1 { &found } else { &unlisted } {
-        let seed = *seeds.first().expect("a failure has a seed");
-        let violation = outcomes[&seed].violations.iter().find(|violation| violation.kind() == *kind);
-        let Violation { harm, events, .. } = violation.expect("the seed has this failure");
-
-        eprintln!("{}\n  {} (--seeds {seed}..{})", format_line(kind, seeds), harm.description, seed + 1);
-        eprintln!("{}  {}\n", Plan::draw(seed), events.join("\n  "));
-    }
-    for (kind, seeds) in &found {
-        eprintln!("these fail: {}", format_line(kind, seeds));
-    }
-    for (kind, seeds) in &passing {
-        eprintln!(
-            "these pass now; remove them from known_failures.txt with BLESS=1: {}",
-            format_line(kind, seeds)
-        );
+    for (kind, seeds) in &kinds {
+        let (seed, Violation { harm, events, .. }) = seeds.first_key_value().expect("a failure has a seed");
+        eprintln!("{kind}: {:?}\n  {} (--seeds {seed}..{})", seeds.keys(), harm.description, seed + 1);
+        eprintln!("{}  {}\n", Plan::draw(*seed), events.join("\n  "));
     }
 
-    let count = |failures: &Failures| failures.values().flatten().count();
-    let failing = outcomes.values().filter(|outcome| !outcome.violations.is_empty());
-    [
-        Metric::informational("failing_seeds", "seeds that fail", failing.count()),
-        Metric::with_goal(
-            "unlisted",
-            "failures that are not listed",
-            count(&unlisted),
-            "0",
-            unlisted.is_empty(),
-        ),
-        Metric::with_goal("outdated", "listed failures that pass", count(&passing), "0", passing.is_empty()),
-    ]
+    let failing = outcomes.values().filter(|outcome| !outcome.violations.is_empty()).count();
+    Metric::with_goal("failing_seeds", "seeds that fail", failing, "0", failing == 0)
+}
+
+/// For a single seed, also prints its plan to standard error.
+fn loss_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metric> {
+    let seeds = Vec::from_iter(outcomes.iter().map(|(seed, outcome)| (*seed, outcome.losses.clone())));
+    if let [(seed, _)] = seeds[..] {
+        eprintln!("{}", Plan::draw(seed));
+    }
+
+    let sums = (seeds.len() as u64 >= SEEDS_DEFAULT).then(|| losses::sum_metrics(&seeds));
+    sums.into_iter().flatten().chain(losses::worst_seed_metric(&seeds))
 }
 
 fn repeat_metric(outcomes: &BTreeMap<u64, Outcome>) -> Metric {

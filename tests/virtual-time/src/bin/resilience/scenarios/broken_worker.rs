@@ -46,10 +46,10 @@ const STRATEGIES: [LoadBalancing; 6] = [
 const WORKER_COUNTS: [usize; 3] = [2, 4, 40];
 const SLOW_RATE: u32 = 10;
 const FAST_RATE: u32 = 1_000;
-/// Each fault and kind of call has at least this many rows, so each run has one of them.
-const ROTATION_PARTS: usize = 3;
-/// The rows at the fast rate take most of the time.
-const FAST_ROTATION_PARTS: usize = 9;
+/// A short run has one of this many rows. Each fault and kind of call has at least as many, so none is left out.
+const ROW_STEP: usize = 3;
+/// The same for the rows at the fast rate, which take most of the time.
+const FAST_ROW_STEP: usize = 9;
 
 const FAULT_DURATION: Duration = secs(60);
 const RECOVERY_MAX: Duration = secs(30);
@@ -80,7 +80,8 @@ struct Cell {
 }
 
 fn run(seed: u64) -> Report {
-    let rows = sweep::run_on_all_cores(&due_rows(seed), |(row, strategies)| run_row(*row, strategies, seed));
+    let rows =
+        sweep::run_on_all_cores(&selected_rows(seed), |(row, strategies)| run_row(*row, strategies, seed));
     let cells = Vec::from_iter(rows.into_iter().flatten());
 
     let failed = |cell: &Cell| cell.failed as f64 / cell.calls as f64;
@@ -137,17 +138,20 @@ fn run(seed: u64) -> Report {
     }
 }
 
-/// Returns the part of the plan that this run has.
-fn due_rows(seed: u64) -> Vec<(Row, Vec<LoadBalancing>)> {
+/// Returns the complete plan, or a fixed sample of the short one.
+fn selected_rows(seed: u64) -> Vec<(Row, Vec<LoadBalancing>)> {
     let mut plan = plan(sweep::is_complete(), seed);
-    // These rows have their own goal. As neighbours, they go to different parts.
+    if sweep::is_complete() {
+        return plan;
+    }
+
+    // These rows have their own goal. As neighbours, some of them are in the sample.
     plan.sort_by_key(|(row, _)| row.rate == FAST_RATE && row.keeps_keyed_calls());
 
-    let parts = |row: &Row| {
-        if row.rate == FAST_RATE && !row.keeps_keyed_calls() { FAST_ROTATION_PARTS } else { ROTATION_PARTS }
-    };
-    let due = plan.into_iter().enumerate().filter(|(index, (row, _))| sweep::is_due(*index, parts(row)));
-    due.map(|(_, row)| row).collect()
+    let step =
+        |row: &Row| if row.rate == FAST_RATE && !row.keeps_keyed_calls() { FAST_ROW_STEP } else { ROW_STEP };
+    let sample = plan.into_iter().enumerate().filter(|(index, (row, _))| index.is_multiple_of(step(row)));
+    sample.map(|(_, row)| row).collect()
 }
 
 /// Returns the rows with their strategies.

@@ -58,7 +58,7 @@ impl fmt::Display for Workload {
     }
 }
 
-/// Returns whether a variable changes the workloads, so that the committed values do not apply.
+/// Returns whether a variable changes the workloads, so that the bounds of the fixed cells do not apply.
 pub(super) fn is_customized() -> bool {
     trace::is_replayed() || env::var_os("RPCNET_LOAD_LIMIT").is_some()
 }

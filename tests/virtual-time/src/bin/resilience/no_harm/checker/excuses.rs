@@ -34,8 +34,4 @@ excuses! {
     LIMITED_CAPACITY = "limited_capacity", 4_000, "a keyed call failed in a system, where only rules 17 and 18 judge it";
     NO_ROOM = "no_room", 8, "a run with planned changes lost calls, but has no room without them either";
     BEYOND_DRAIN = "beyond_drain", 10, "a call was longer than the drain time";
-    HIT_BY_FAULT = "hit_by_fault", 5, "a kill, a long pause or the database failed a call, and by chance none of the plain run";
-    NOISE = "noise", 14, "a run did less useful work than its plain run, within the tolerance";
-    RARE_LOSS = "rare_loss", 1, "a run lost one call, but its caller at most 0.1 % in twenty runs with different random numbers";
-    CHANCE = "chance", 1, "a run lost more than its plain run, but no more than a plain run with other random numbers and fault times";
 }

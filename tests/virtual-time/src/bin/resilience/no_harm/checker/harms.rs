@@ -43,8 +43,6 @@ harms! {
     ITEMS_DIFFER = "items_differ", "rule 16: a stream lost, repeated or reordered an item";
     FEWER_ITEMS = "fewer_items", "rule 16: a stream or a run delivered fewer items than without `resume`";
     CHANGE_NOTICED = "change_noticed", "rule 17: a planned change failed a call or ended a stream";
-    LOST_MORE = "lost_more", "rule 18: a caller lost more than 0.1 % of its calls, and the plain run none";
-    LESS_WORK = "less_work", "rule 18: fewer calls succeeded than in the plain run, beyond the tolerance";
 }
 
 /// A violation, with the events that show it.
@@ -61,7 +59,7 @@ impl Violation {
         Self { harm, symptom: String::new(), events }
     }
 
-    /// Returns its name in the list of known failures.
+    /// Returns its harm and its symptom, by which the report groups the seeds.
     pub(crate) fn kind(&self) -> String {
         format!("{} {}", self.harm.key, self.symptom).trim_end().to_owned()
     }

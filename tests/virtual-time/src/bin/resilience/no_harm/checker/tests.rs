@@ -320,69 +320,10 @@ fn a_repeat_may_fail_if_a_worker_stops_during_the_first_call_and_only_one_client
 }
 
 #[test]
-fn a_pause_may_end_a_connection_only_after_the_keepalive_timeout() {
-    let harm = |lost_at| {
-        let script = Script::new().fault(Cause::Paused(0), 1_000..12_000).execution(0, 1..20_000, Ok(0));
-        let mut script = script.call(Method::Notify, 0..lost_at, error());
-        script.history.calls[0].symptom = "ConnectionLost".to_owned();
+fn counts_the_losses_of_both_runs() {
+    let losses = losing(5).checker().count_losses(&losing(3).history);
 
-        script.checker().check_against_plain(|_, _| History::default()).map(|found| found.harm)
-    };
-
-    assert_eq!([6_000, 5_900, 12_100].map(harm), [None, Some(LOST_MORE), Some(LOST_MORE)]);
-}
-
-#[test]
-fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
-    let harm = |losses, plain| {
-        losing(losses).checker().check_against_plain(|_, _| losing(plain).history).map(|found| found.harm)
-    };
-
-    assert_eq!([harm(2, 0), harm(3, 0)], [None, Some(LOST_MORE)]);
-    assert_eq!([harm(170, 100), harm(171, 100)], [None, Some(LESS_WORK)]);
-}
-
-#[test]
-fn a_single_lost_call_is_permitted_only_if_further_runs_keep_the_share_of_the_rule() {
-    let run = |losses| {
-        let mut script = losing(losses);
-        script.history.calls.truncate(500);
-        script
-    };
-    let is_rare = |losses, losing_runs| {
-        let again = |number| run(usize::from(number <= losing_runs)).history;
-        run(losses).checker().is_rare_loss(&Violation::new(LOST_MORE, Vec::new()), again)
-    };
-
-    assert_eq!([is_rare(1, 9), is_rare(1, 10), is_rare(2, 0)], [true, false, false]);
-}
-
-#[test]
-fn one_bad_plain_run_does_not_excuse_defaults_that_lose_more_in_most_runs() {
-    let harm = |worse_runs| {
-        let run = |number, plan: Plan| {
-            let loses = number == 19 || !plan.is_plain && number <= worse_runs;
-            losing(if loses { 5 } else { 0 }).history
-        };
-        losing(5).checker().check_against_plain(run).map(|found| found.harm)
-    };
-
-    assert_eq!([9, 10].map(harm), [None, Some(LOST_MORE)]);
-}
-
-#[test]
-fn a_loss_is_chance_only_if_another_plain_run_loses_as_much_without_a_fault() {
-    let harm = |losses_of_third_run, symptom: &str| {
-        let plain = |run, _| {
-            let mut history = losing(if run == 2 { losses_of_third_run } else { 0 }).history;
-            history.calls.iter_mut().for_each(|ended| symptom.clone_into(&mut ended.symptom));
-            history
-        };
-        losing(5).checker().check_against_plain(plain).map(|found| found.harm)
-    };
-
-    assert_eq!([harm(4, ""), harm(5, "")], [Some(LOST_MORE), None]);
-    assert_eq!(harm(9, "Database"), Some(LOST_MORE));
+    assert_eq!((losses.calls, losses.defaults, losses.plain), (2_000, 5, 3));
 }
 
 #[test]

@@ -46,9 +46,6 @@ pub(super) struct Plan {
     pub(super) lacks_resume: bool,
 }
 
-/// All delays together stay short against a fault, which lasts 8 s on average.
-const FAULT_DELAY_PER_RUN: Duration = Duration::from_millis(100);
-
 /// A time after the end of each run.
 pub(super) const NEVER: Duration = Duration::from_secs(24 * 3600);
 
@@ -264,19 +261,6 @@ impl Plan {
         let workers =
             self.system.iter().flat_map(|system| system.workers_min.iter().enumerate().flat_map(of_tier));
         Self { workers: workers.collect(), faults: Vec::new(), ..self.clone() }
-    }
-
-    /// Returns the plan of the run with this number. From the second one, the faults of a system come a little later in each.
-    ///
-    /// Round robin uses almost no random numbers, so all runs would otherwise have the same luck. Other plans aim their calls at the faults.
-    pub(super) fn with_later_faults(&self, run: u32) -> Self {
-        let mut plan = self.clone();
-        let delay = FAULT_DELAY_PER_RUN * run;
-
-        for Fault { during, .. } in plan.faults.iter_mut().filter(|_| self.system.is_some()) {
-            *during = during.start + delay..during.end + delay;
-        }
-        plan
     }
 
     /// Returns the time of the first kill or fault.

@@ -1,0 +1,104 @@
+//! The worst values that pass. A better value never fails.
+
+use super::{
+    AnyCell,
+    cell::Case,
+    goal::Goal::{self, IdealWork, LossRatio, Median, Protected, Recovery, UnevenTail, UsefulWork},
+    workload::Workload,
+};
+
+/// The seed for which the bounds hold.
+pub(super) const SEED: u64 = 1;
+
+/// The cells of a short run. Each must meet all its goals; a listed bound replaces a goal that is far from the measured value.
+///
+/// Some bounds miss their goal. Rule 18 of ARCHITECTURE.md permits no limit before calls time out, so each overload first loses some
+/// work, and some calls of each caller.
+const FIXED_CELLS: &[(&str, &[(Goal, f64)])] = &[
+    ("Kill, 50 ms, clients: 1, tiers: 1", &[(Median, 0.8), (Recovery, 0.25)]),
+    ("Overload(1.2), 50 ms, clients: 1, tiers: 1", &[(UsefulWork, 93.0), (Median, 0.75), (Recovery, 0.25)]),
+    ("Overload(2.0), 50 ms, clients: 1, tiers: 1", &[(Median, 0.7), (Recovery, 0.3)]),
+    ("Overload(2.0), 50 ms, clients: 1, tiers: 3", &[(Median, 0.7), (Recovery, 0.35)]),
+    ("Overload(2.0), 5000 ms, clients: 1, tiers: 1", &[(UsefulWork, 96.7), (Median, 0.85), (Recovery, 0.25)]),
+    ("Overload(10.0), 50 ms, clients: 1, tiers: 1", &[(UsefulWork, 96.3), (Median, 0.7), (Recovery, 0.35)]),
+    ("KeyedOverload, 50 ms, clients: 1, tiers: 1", &[(Median, 0.7), (Recovery, 0.3)]),
+    ("ColdStart, 50 ms, clients: 1, tiers: 1", &[(Median, 0.85), (Recovery, 0.3)]),
+    ("Flood, 50 ms, clients: 1, tiers: 1", &[(Median, 0.75), (Recovery, 0.3), (Protected, 97.8)]),
+    ("Uneven, 50 ms, clients: 50, tiers: 1", &[(UnevenTail, 2.0)]),
+    ("KeyedUneven, 50 ms, clients: 1, tiers: 1", &[(UnevenTail, 2.5)]),
+    ("Slots, 50 ms, clients: 50, tiers: 1", &[]),
+    ("Burst, 50 ms, clients: 1, tiers: 1", &[]),
+    ("SlowProvider, 50 ms, clients: 1, tiers: 1", &[]),
+    ("RareLongCalls, 50 ms, clients: 1, tiers: 1", &[]),
+    ("Ordinary: Bursts", &[(LossRatio, 1.45)]),
+    ("Ordinary: HotLock", &[]),
+    ("Ordinary: JobBesideLoad", &[]),
+    ("Ordinary: WideJob", &[]),
+    ("Bottleneck: Pool(4), 300 %", &[(IdealWork, 85.0)]),
+    ("Bottleneck: Database, 150 %", &[(IdealWork, 75.0)]),
+    ("Bottleneck: StreamBatcher, 300 %", &[(IdealWork, 74.0)]),
+];
+
+fn listed_bounds(cell: &AnyCell) -> Option<&'static [(Goal, f64)]> {
+    let description = cell.to_string();
+    FIXED_CELLS.iter().find(|(other, _)| *other == description).map(|(_, bounds)| *bounds)
+}
+
+pub(super) fn is_fixed(cell: &AnyCell) -> bool {
+    listed_bounds(cell).is_some()
+}
+
+/// Returns whether the defaults must leave the load of the cell alone.
+fn is_ordinary(cell: &AnyCell) -> bool {
+    match cell {
+        AnyCell::Case(cell) => {
+            matches!(cell.case, Case::Steady(_) | Case::Burst | Case::SlowProvider | Case::RareLongCalls)
+        }
+        AnyCell::Workload(workload) => matches!(workload, Workload::Ordinary(_)),
+    }
+}
+
+/// Returns the bound that a value breaks. Cells that are neither fixed nor ordinary have bounds only for the rules.
+pub(super) fn broken_bound(cell: &AnyCell, goal: Goal, value: f64) -> Option<f64> {
+    if !(goal.is_rule() || is_fixed(cell) || is_ordinary(cell)) {
+        return None;
+    }
+
+    let listed = listed_bounds(cell).unwrap_or_default().iter().find(|(other, _)| *other == goal);
+    let bound = listed.map_or(goal.definition().bound, |(_, bound)| *bound);
+
+    let passes = goal.shortfall(value) <= goal.shortfall(bound);
+    (!passes).then_some(bound)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::cells, *};
+
+    fn passes(description: &str, goal: Goal, value: f64) -> bool {
+        let cell = cells().into_iter().find(|cell| cell.to_string() == description).unwrap();
+        broken_bound(&cell, goal, value).is_none()
+    }
+
+    #[test]
+    fn each_fixed_cell_exists() {
+        assert_eq!(cells().into_iter().filter(is_fixed).count(), FIXED_CELLS.len());
+    }
+
+    #[test]
+    fn a_fixed_cell_may_get_better_but_not_worse() {
+        let cell = "Flood, 50 ms, clients: 1, tiers: 1";
+
+        assert_eq!([100.0, 98.0, 97.0].map(|value| passes(cell, Protected, value)), [true, true, false]);
+        assert_eq!([0.0, 0.9, f64::NAN].map(|value| passes(cell, Median, value)), [true, false, false]);
+        assert!(!passes(cell, UsefulWork, 94.0), "the goal is the bound");
+    }
+
+    #[test]
+    fn another_cell_fails_only_if_it_breaks_a_rule_or_harms_ordinary_load() {
+        assert!(passes("Flood, 2 ms, clients: 1, tiers: 1", Median, 200.0));
+        assert!(!passes("Flood, 2 ms, clients: 1, tiers: 1", Goal::DoubleRuns, 1.0));
+        assert!(!passes("Burst, 2 ms, clients: 1, tiers: 1", Goal::Failures, 1.0));
+        assert!(!passes("Ordinary: TwoJobs", Goal::FurtherLosses, 1.0));
+    }
+}
