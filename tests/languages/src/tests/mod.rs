@@ -1,8 +1,6 @@
-//! Checks that `values.json` has calls for all methods, and resumes a stream in Rust. The script `run` has the tests in other
-//! languages.
+//! Checks that `values.json` has calls for all methods, and that the schemas describe the types.
 
 mod model;
-mod resume;
 
 use crate::samples::{BasicsClient, SamplesClient};
 use rpcnet::{CallKind, schema::Schema};

@@ -2,7 +2,7 @@
 //! Redis.
 
 use std::{
-    io::{BufRead as _, BufReader as _},
+    io::{BufRead as _, BufReader},
     process::{Child, Command, Stdio},
     sync::{Arc, mpsc},
     time::Duration,

@@ -10,7 +10,9 @@
 mod linux;
 
 #[cfg(target_os = "linux")]
-use linux::main;
+fn main() -> Result<std::process::ExitCode, String> {
+    linux::main()
+}
 
 #[cfg(not(target_os = "linux"))]
 fn main() -> Result<(), &'static str> {

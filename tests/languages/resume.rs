@@ -2,9 +2,9 @@
 
 use std::process::Stdio;
 
-use crate::samples::SamplesClient;
 use anyhow::{Context, Result};
 use rpcnet_app::App;
+use rpcnet_callers::samples::SamplesClient;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
