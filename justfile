@@ -1,11 +1,11 @@
 # The recipes that run tests share their build with `just verify quick`.
 incremental := "CARGO_INCREMENTAL=1"
 
-# Runs all checks of the CI, or some stages, for example `just verify lints book`. Changes no files.
+# Runs the gate, or some stages, for example `just verify lints book`. Changes no files.
 verify *stages:
     bash .ci/run {{stages}}
 
-# Runs the checks that are too long for each commit: network namespaces, 20 000 seeds, benchmarks. Needs root and an idle machine.
+# Runs all stages outside of the gate. Needs root, an idle machine and several hours.
 verify-long:
     bash .ci/run long
 
@@ -14,25 +14,25 @@ fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# Runs the tests.
+# Runs the tests that need only Rust.
 test:
     {{incremental}} cargo test --workspace
 
 # Compares the Markdown files with the code: includes, links, defaults, errors and metrics.
 docs:
-    {{incremental}} cargo test --workspace --test docs
+    {{incremental}} cargo test --workspace --test repository docs::
 
 # Tests the HTTP port and deploy/ with real tools, for example `just operations test_curl.py`. Without arguments, runs all files.
 operations *files:
     cargo build --package rpcnet-examples --features compute,cluster --bin compute --bin cluster
     tests/processes/operations/run {{files}}
 
-# Updates the expected compiler messages, the snapshots of generated code, and the copies of code in Markdown. Review the diff.
+# Updates the expected compiler messages, the snapshots of generated code, the copies of code in Markdown, and the plots. Review the diff.
 bless:
     TRYBUILD=overwrite cargo test --package rpcnet-ui-tests
     BLESS=1 cargo test --package rpcnet-macros
     BLESS=1 cargo test --package rpcnet-guide --lib changing
-    BLESS=1 {{incremental}} cargo test --workspace --test docs includes
+    BLESS=1 {{incremental}} cargo test --workspace --test repository -- docs::includes docs::plots
 
 # Builds the book in book/book.
 book:

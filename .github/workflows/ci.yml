@@ -4,7 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
-  # Finds new advisories for unchanged dependencies.
+  workflow_dispatch:
+  # Runs the stages outside of the gate, and finds new advisories for unchanged dependencies.
   schedule:
     - cron: "17 5 * * 1"
 
@@ -16,9 +17,29 @@ env:
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
-  verify:
+  stages:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 5
+    outputs:
+      list: ${{ steps.select.outputs.list }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: select
+        run: |
+          case $GITHUB_EVENT_NAME in
+          schedule | workflow_dispatch) list=$(bash .ci/run --list-long | jq --raw-input . | jq --slurp --compact-output .) ;;
+          *) list='["gate"]' ;;
+          esac
+          echo "list=$list" >>"$GITHUB_OUTPUT"
+
+  verify:
+    needs: stages
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.stages.outputs.list) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: ${{ matrix.stage == 'gate' && 90 || 360 }}
     container:
       # The checks use Debian packages, and create network namespaces.
       image: rust:1.95.0-bookworm
@@ -36,7 +57,7 @@ jobs:
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-      - run: micromamba run --name ci bash .ci/run
+      - run: micromamba run --name ci bash .ci/run ${{ matrix.stage }}
 
   advisories:
     runs-on: ubuntu-latest
@@ -60,7 +81,6 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo build --locked --workspace --all-targets
-      # Without `CI`, the tests skip the servers that are not installed.
       - run: |
           if [[ $RUNNER_OS == macOS ]]; then ulimit -n 4096; fi
-          env -u CI cargo test --locked --workspace --no-fail-fast
+          cargo test --locked --workspace --no-fail-fast

@@ -83,3 +83,16 @@ fn commands_enable_the_feature_that_their_example_needs() {
     }
     assert_no_violations("commands that cargo rejects", wrong);
 }
+
+#[test]
+fn the_table_for_contributors_has_exactly_the_stages_outside_of_the_gate() {
+    let script = read_file(".ci/run");
+    let (_, list) = script.split_once("\nlong_stages=(").unwrap();
+    let stages = BTreeSet::from_iter(list.split_once(')').unwrap().0.split_whitespace());
+
+    let guide = read_file("CONTRIBUTING.md");
+    let rows = guide.lines().skip_while(|line| !line.starts_with("| after a change of"));
+    let cells = rows.take_while(|line| !line.is_empty()).flat_map(|row| row.split('|').skip(2));
+
+    assert_eq!(BTreeSet::from_iter(cells.flat_map(|cell| cell.split('`').skip(1).step_by(2))), stages);
+}
