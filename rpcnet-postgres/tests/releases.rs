@@ -3,13 +3,16 @@
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic reports its location")]
 
+#[path = "../../rpcnet/fixtures/orders.rs"]
+#[expect(dead_code, reason = "the generator uses the rest")]
+mod orders;
 #[path = "../../rpcnet/fixtures/payments.rs"]
 #[expect(dead_code, reason = "only `2b7d8f3` has further encodings")]
 mod payments;
 
 use std::time::Duration;
 
-// `payments` is also compiled inside of `rpcnet`, so it refers to it as `crate`.
+// The modules are also compiled inside of `rpcnet`, so they refer to it as `crate`.
 use rpcnet::*;
 use rpcnet_cluster::lease::{LeaseRequest, LeaseStore};
 use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
@@ -122,4 +125,23 @@ async fn leases_of_f9a3adc4_keep_their_holders_and_tokens() {
 fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
     let steps = include_str!("../fixtures/f9a3adc4/leases.sql").strip_suffix("END $rpcnet$;\n").unwrap();
     assert!(PostgresLeases::schema_sql().starts_with(steps));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn records_of_f715cfd7_are_replayed() {
+    let Some(postgres) = TestPostgres::start() else { return };
+    postgres.sql(include_str!("../fixtures/f715cfd7/database.sql"));
+
+    assert_replays(&postgres, "rpcnet", &postgres.url()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
+    let Some(postgres) = TestPostgres::start() else { return };
+    postgres.sql(include_str!("../fixtures/f715cfd7/orders.sql"));
+
+    let url = format!("{}&namespace=orders&lease=1h&timeout=2min", postgres.url());
+    orders::check_retries(PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap()).await;
 }

@@ -4,6 +4,8 @@
 mod catalog;
 #[path = "../../fixtures/inferred.rs"]
 mod inferred;
+#[path = "../../fixtures/routed.rs"]
+mod routed;
 
 use super::Schema;
 
@@ -11,6 +13,7 @@ const RELEASED_SCHEMA: &str = include_str!("../../fixtures/92f950c/schema.json")
 
 #[test]
 fn method_fingerprints_equal_those_of_the_releases() {
+    assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/f715cfd7/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/17f69c7e/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/f9a3adc4/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/92f950c/fingerprints.txt"));
@@ -40,4 +43,12 @@ fn schema_file_with_inferred_types_is_written_and_read_as_by_17f69c7e() {
 
     assert_eq!(inferred::schema::<inferred::Line>().to_detailed_json(), released);
     assert_eq!(Schema::from_json(released).unwrap().to_detailed_json(), released);
+}
+
+#[test]
+fn schema_file_with_routes_is_written_and_read_as_by_f715cfd7() {
+    let released = include_str!("../../fixtures/f715cfd7/routed.json");
+
+    assert_eq!(routed::schema().to_json(), released);
+    assert_eq!(Schema::from_json(released).unwrap(), routed::schema());
 }

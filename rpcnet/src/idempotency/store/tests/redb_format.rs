@@ -7,7 +7,7 @@ use redb::{
 };
 use tempfile::TempDir;
 
-use super::{Encoding, aliases, limits, read_fixture, start_server};
+use super::{Encoding, aliases, limits, orders, read_fixture, start_server};
 use crate::{
     CacheLimits,
     store::{RecordStore as _, RedbStore, StoreError},
@@ -184,4 +184,14 @@ async fn aliases_of_17f69c7e_lead_to_their_records() {
     }
     aliases::call_as_each_client(&server).await;
     assert_eq!(server.executions(), 0);
+}
+
+#[tokio::test]
+#[cfg_attr(not(unix), ignore = "needs an `Instant` from before the start of the machine")]
+async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("orders");
+    fs::write(&path, unpack_file("f715cfd7", "orders.redb.gz")).unwrap();
+
+    orders::check_retries(RedbStore::open(path, limits()).unwrap()).await;
 }

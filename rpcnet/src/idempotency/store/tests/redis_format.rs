@@ -6,8 +6,8 @@ use data_encoding::HEXLOWER;
 use uuid::Uuid;
 
 use super::{
-    Caller, Case, Encoding, NEW_IDENTITY, SAME_IDENTITY, TestRedis, call, client, limits, read_fixture,
-    recorded_result,
+    Caller, Case, Encoding, NEW_IDENTITY, SAME_IDENTITY, TestRedis, call, client, limits, orders,
+    read_fixture, recorded_result,
     redis_dump::{dump, query},
     repeat_calls, request_id, start_server,
 };
@@ -272,4 +272,13 @@ async fn a_namespace_of_17f69c7e_keeps_its_records_and_its_cluster() {
     for callers in [SAME_IDENTITY, NEW_IDENTITY] {
         repeat_calls(&server, &[Encoding::Bincode], callers, recorded_result).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    load(&redis, &read_text("f715cfd7", "orders.redis"));
+
+    orders::check_retries(redis.connect_store(settings(limits())).await).await;
 }
