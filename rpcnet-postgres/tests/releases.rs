@@ -130,7 +130,7 @@ fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn records_of_f715cfd7_are_replayed() {
-    let Some(postgres) = TestPostgres::start() else { return };
+    let postgres = TestPostgres::spawn();
     postgres.sql(include_str!("../fixtures/f715cfd7/database.sql"));
 
     assert_replays(&postgres, "rpcnet", &postgres.url()).await;
@@ -139,7 +139,7 @@ async fn records_of_f715cfd7_are_replayed() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
-    let Some(postgres) = TestPostgres::start() else { return };
+    let postgres = TestPostgres::spawn();
     postgres.sql(include_str!("../fixtures/f715cfd7/orders.sql"));
 
     let url = format!("{}&namespace=orders&lease=1h&timeout=2min", postgres.url());

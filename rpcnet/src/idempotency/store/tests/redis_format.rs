@@ -277,7 +277,7 @@ async fn a_namespace_of_17f69c7e_keeps_its_records_and_its_cluster() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
+    let redis = TestRedis::start(&[]);
     load(&redis, &read_text("f715cfd7", "orders.redis"));
 
     orders::check_retries(redis.connect_store(settings(limits())).await).await;

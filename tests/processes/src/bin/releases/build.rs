@@ -1,7 +1,10 @@
-//! Builds the module `node` as a program with the crates of a release.
+//! Builds the modules `node` and `app` as one program with the crates of a release.
+//!
+//! The program is an example in the workspace of the release. The release so keeps the versions of its dependencies, which can change a
+//! format too. They also get the features of `cargo test --workspace`, so cargo reuses the unchanged ones from that build.
 
 use std::{
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -9,42 +12,91 @@ use std::{
 use rpcnet::Result;
 use rpcnet_tests::rolling::cargo_build;
 
-/// The manifest after the name of the package.
+const RELEASES_WITHOUT_STEPS: [&str; 3] = ["92f950c", "f9a3adc4", "17f69c7e"];
+
 const MANIFEST: &str = r#"
+[package]
+name = "node"
 edition = "2024"
 
-[workspace]
-
 [dependencies]
-rpcnet = { path = "../source/rpcnet", features = ["redis"] }
-rpcnet-cluster = { path = "../source/rpcnet-cluster" }
-serde = { version = "1", features = ["derive"] }
-tokio = { version = "1", features = ["io-std", "rt-multi-thread"] }
-
-[profile.dev]
-debug = false
-incremental = false
+rpcnet = { path = "../rpcnet", features = ["redis"] }
+rpcnet-cluster = { path = "../rpcnet-cluster" }
+serde.workspace = true
+tokio = { workspace = true, features = ["io-std", "io-util", "rt-multi-thread"] }
 "#;
+
+const APP_DEPENDENCIES: &str = r#"
+rpcnet-app = { path = "../rpcnet-app", features = ["postgres", "redis"] }
+serde_json.workspace = true
+"#;
+
+const MAIN_WITH_APP: &str = "
+fn main() -> rpcnet::Result<()> {
+    if std::env::args().any(|arg| arg == app::APP_ARG) { app::main() } else { node::main() }
+}
+";
+
+/// Returns whether the program of a release contains the module `app`.
+pub(crate) fn has_steps(release: &str) -> bool {
+    !RELEASES_WITHOUT_STEPS.contains(&release)
+}
 
 /// Returns the path of the program. `release` is a commit.
 pub(crate) fn build_node(release: &str) -> Result<PathBuf> {
     let repository =
-        Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the repository");
-    let output = repository.join("target/releases/rolling");
-    let source = output.join(release).join("source");
-    extract(repository, release, &source)?;
-
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the package is in the repository");
+    let source = repository.join("target/releases/rolling").join(release).join("source");
     let name = format!("node-{release}");
-    let package = source.with_file_name("node");
-    let module = repository.join(file!()).with_file_name("node/mod.rs");
-    fs::create_dir_all(package.join("src"))?;
-    fs::write(package.join("src/main.rs"), format!("#[path = {module:?}]\nmod node;\nuse node::main;\n"))?;
-    fs::write(package.join("Cargo.toml"), format!("[package]\nname = {name:?}{MANIFEST}"))?;
-    // A dependency can change a format too, so the release keeps its own versions.
-    fs::copy(source.join("Cargo.lock"), package.join("Cargo.lock"))?;
 
-    run(cargo_build().current_dir(&package).arg("--target-dir").arg(&output))?;
-    Ok(output.join("debug").join(name))
+    extract(repository, release, &source)?;
+    edit_workspace(&source.join("Cargo.toml"), release)?;
+    write_package(repository, release, &source.join("node"), &name)?;
+
+    let current_program = env::current_exe()?;
+    let target = current_program.ancestors().nth(2).ok_or("this program is not in a target folder")?;
+    run(cargo_build()
+        .current_dir(&source)
+        .envs([("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")])
+        .args(["--workspace", "--example", &name, "--target-dir"])
+        .arg(target))?;
+    Ok(target.join("debug/examples").join(name))
+}
+
+/// Adds the member `node`, and appends the commit to the version of all crates.
+///
+/// Cargo identifies a compiled crate by its version and its path within the workspace. With equal versions, it would take the current
+/// crates for those of the release, or the reverse.
+fn edit_workspace(manifest: &Path, release: &str) -> Result<()> {
+    const VERSION: &str = "[workspace.package]\nversion = \"";
+
+    let mut text = fs::read_to_string(manifest)?.replacen("members = [", "members = [\"node\",", 1);
+    let start = text.find(VERSION).ok_or("the workspace of the release has no version")? + VERSION.len();
+    let length = text[start..].find('"').ok_or("the version of the release has no closing quote")?;
+
+    text.insert_str(start + length, &format!("+{release}"));
+    Ok(fs::write(manifest, text)?)
+}
+
+fn write_package(repository: &Path, release: &str, package: &Path, name: &str) -> Result<()> {
+    let module = |name: &str| {
+        let path = repository.join(file!()).with_file_name(name).join("mod.rs");
+        format!("#[path = {path:?}]\nmod {name};\n")
+    };
+    let (dependencies, code) = match has_steps(release) {
+        true => (APP_DEPENDENCIES, module("node") + &module("app") + MAIN_WITH_APP),
+        false => ("", module("node") + "use node::main;\n"),
+    };
+
+    fs::create_dir_all(package.join("examples"))?;
+    fs::write(package.join("Cargo.toml"), [MANIFEST, dependencies].concat())?;
+
+    // A new modification time would cause another build.
+    let example = package.join(format!("examples/{name}.rs"));
+    if fs::read_to_string(&example).unwrap_or_default() != code {
+        fs::write(example, code)?;
+    }
+    Ok(())
 }
 
 fn extract(repository: &Path, release: &str, folder: &Path) -> Result<()> {

@@ -1,13 +1,22 @@
 //! Rolls a cluster from each release in `tests/releases/releases.txt` to the current code and back, under load:
-//! `cargo run --release -p rpcnet-process-tests --bin releases`. Needs Linux, `redis-server` and the git history.
+//! `cargo run -p rpcnet-process-tests --bin releases`. Needs Linux, `redis-server`, PostgreSQL and the git history.
 //!
 //! The cluster has mutual TLS, gossip keys, state files and records in Redis. The program fails if a call fails, returns a wrong
 //! value, runs twice or falls back to JSON, or if the nodes do not agree on one leader after a step.
+//!
+//! From release 0.2.3 on, it also rolls a shop of `App`s, once with Redis and once with PostgreSQL. Each order must get one charge and
+//! one parcel, also if one version opens it and the other one finishes it. `RUST_LOG` sets the logs of these apps.
 
+#[cfg(target_os = "linux")]
+mod app;
+#[cfg(target_os = "linux")]
+mod app_deployment;
 #[cfg(target_os = "linux")]
 mod build;
 #[cfg(target_os = "linux")]
 mod deployment;
+#[cfg(target_os = "linux")]
+mod history;
 #[cfg(target_os = "linux")]
 mod node;
 
@@ -15,34 +24,53 @@ mod node;
 #[cfg(target_os = "linux")]
 #[derive(clap::Parser)]
 struct Args {
-    /// Only build the nodes of the releases
-    #[arg(long)]
-    only_build: bool,
     /// Only use the last release
     #[arg(long)]
     last: bool,
     /// Run as a node. It reads these values itself, because it is also built with the dependencies of a release
     #[arg(long, hide = true, num_args = 1..)]
     node: Option<Vec<String>>,
+    /// Run as an app, which also reads its values itself
+    #[arg(long, hide = true, num_args = 1..)]
+    app: Option<Vec<String>>,
 }
 
 #[cfg(target_os = "linux")]
 fn main() -> rpcnet::Result<()> {
+    use std::path::Path;
+
     use clap::Parser;
 
     let args = Args::parse();
     if args.node.is_some() {
         return node::main();
     }
+    if args.app.is_some() {
+        return app::main();
+    }
 
     let releases = include_str!("../../../../releases/releases.txt").split_whitespace().rev();
     for release in releases.take(if args.last { 1 } else { usize::MAX }) {
         let node = build::build_node(release)?;
-        if !args.only_build {
-            deployment::roll_forward_and_back(release, &node)?;
+
+        let mut rolls: Vec<fn(&str, &Path) -> rpcnet::Result<()>> = vec![deployment::roll_forward_and_back];
+        if build::has_steps(release) {
+            rolls.extend([app_deployment::roll_with_redis, app_deployment::roll_with_postgres]);
         }
+
+        let node = node.as_path();
+        run_together(rolls.into_iter().map(|roll| move || roll(release, node)))?;
     }
     Ok(())
+}
+
+/// Runs each job on its own thread, because the jobs mostly wait for drains and leaders. Returns the first error.
+#[cfg(target_os = "linux")]
+fn run_together(jobs: impl IntoIterator<Item: FnOnce() -> rpcnet::Result<()> + Send>) -> rpcnet::Result<()> {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(jobs.into_iter().map(|job| scope.spawn(job)));
+        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| "a thread has panicked")?)
+    })
 }
 
 #[cfg(not(target_os = "linux"))]

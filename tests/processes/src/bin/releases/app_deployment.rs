@@ -1,0 +1,259 @@
+//! The shop whose apps are replaced one by one while orders are open.
+//!
+//! Each *stage* replaces half of the workers. The deployment then finishes orders of each earlier stage, opens orders for each later
+//! one, and repeats finished ones.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use rpcnet::Result;
+use rpcnet_postgres::test_server::TestPostgres;
+use rpcnet_tests::{process::ChildProcess, rolling::NodeProcess, secrets::write_secrets};
+use tempfile::TempDir;
+use uuid::Uuid;
+
+use crate::{
+    app::{APP_ARG, ledger::Ledger},
+    history::History,
+};
+
+const CURRENT: &str = "current";
+
+const WEB: &str = "web";
+const CHECKOUTS: [&str; 2] = ["checkout-1", "checkout-2"];
+
+/// Checkout changes before its services in one half, and after them in the other.
+const HALVES: [&[&str]; 2] =
+    [&[CHECKOUTS[0], "payment-1", "shipping-1"], &["payment-2", "shipping-2", WEB, CHECKOUTS[1]]];
+
+/// Stage 0 is the start. Two stages lead to the current code, and two lead back.
+const LAST_STAGE: usize = 4;
+
+/// The number of finished orders per version that each checkout replays in a stage.
+const REPLAYS: usize = 8;
+
+/// No record and no claim expires during the run, also on a busy machine.
+const STORE_SETTINGS: &str = "window=1h&lease=30s&timeout=30s";
+
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn roll_with_redis(release: &str, released_program: &Path) -> Result<()> {
+    let folder = TempDir::new()?;
+    let _redis = ChildProcess::spawn_redis(folder.path()).await?;
+
+    let url = format!("redis+unix://{}?{STORE_SETTINGS}", folder.path().join("redis").display());
+    roll_forward_and_back(release, released_program, "redis", &url)
+}
+
+pub(crate) fn roll_with_postgres(release: &str, released_program: &Path) -> Result<()> {
+    let postgres = TestPostgres::spawn();
+
+    let url = format!("{}&{STORE_SETTINGS}", postgres.url());
+    roll_forward_and_back(release, released_program, "postgres", &url)
+}
+
+fn roll_forward_and_back(release: &str, released_program: &Path, store: &str, store_url: &str) -> Result<()> {
+    let folder = TempDir::new()?;
+    write_secrets(folder.path())?;
+
+    let mut deployment = AppDeployment {
+        release,
+        programs: [(release, released_program.into()), (CURRENT, std::env::current_exe()?)].into(),
+        store_url,
+        ledger: Ledger { folder: folder.path().into() },
+        processes: BTreeMap::new(),
+        held_orders: Vec::new(),
+        replays: 0,
+    };
+    let summary = deployment.roll().and_then(|()| deployment.check_all_orders());
+    let summary = summary.map_err(|error| format!("apps of {release} with {store}: {error}"))?;
+
+    println!("summary: release={release} store={store} {summary}");
+    Ok(())
+}
+
+struct AppDeployment<'a> {
+    release: &'a str,
+    /// The program of each version.
+    programs: BTreeMap<&'a str, PathBuf>,
+    store_url: &'a str,
+    ledger: Ledger,
+    processes: BTreeMap<&'static str, NodeProcess>,
+    held_orders: Vec<HeldOrder>,
+    replays: usize,
+}
+
+/// An order that shipping refuses until a later stage.
+struct HeldOrder {
+    id: Uuid,
+    due_stage: usize,
+    /// The checkout that gets its retries. The other one has opened it.
+    checkout: &'static str,
+    /// Whether it is also retried in the stages before, so that both versions write to its log.
+    is_retried_early: bool,
+}
+
+impl AppDeployment<'_> {
+    fn roll(&mut self) -> Result<()> {
+        for label in HALVES.concat() {
+            self.start(label, self.release)?;
+        }
+        self.place_orders(0)?;
+
+        for stage in 1..=LAST_STAGE {
+            let version = if stage <= HALVES.len() { CURRENT } else { self.release };
+            for label in HALVES[(stage - 1) % HALVES.len()] {
+                self.stop(label)?;
+                self.start(label, version)?;
+            }
+            self.place_orders(stage)?;
+        }
+
+        // The last orders still need the workers.
+        self.stop(WEB)?;
+        let workers = std::mem::take(&mut self.processes).into_values();
+        crate::run_together(workers.map(|worker| || worker.stop().map(drop)))
+    }
+
+    fn start(&mut self, label: &'static str, version: &str) -> Result<()> {
+        let folder = self.ledger.folder.to_string_lossy();
+        let role = if label == WEB { "client" } else { "worker" };
+        let seeds = Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address));
+
+        let arguments = [
+            "-i",
+            &format!("RPCNET_LABEL={label}"),
+            &format!("RPCNET_TAGS=name={label}"),
+            &format!("RPCNET_SEEDS={}", seeds.join(",")),
+            &format!("RPCNET_SECURITY={folder}/{role}/security.toml"),
+            &format!("RPCNET_STORE={}", self.store_url),
+            &format!("RUST_LOG={}", std::env::var("RUST_LOG").as_deref().unwrap_or("error")),
+            &self.programs[version].to_string_lossy(),
+            APP_ARG,
+            &folder,
+            version,
+        ];
+        let process = NodeProcess::start(Path::new("env"), arguments.into_iter())?;
+
+        self.processes.insert(label, process);
+        Ok(())
+    }
+
+    fn stop(&mut self, label: &str) -> Result<()> {
+        self.processes.remove(label).expect("all apps were started").stop().map(drop)
+    }
+
+    fn place_orders(&mut self, stage: usize) -> Result<()> {
+        let calls = [self.prepare_retries(stage)?, self.hold_new_orders(stage)?].concat();
+        self.call(&calls)?;
+
+        let histories = History::read_all(&self.ledger)?;
+        for HeldOrder { id, due_stage, .. } in &self.held_orders {
+            let history = histories.get(id).ok_or_else(|| format!("order {id} has not run"))?;
+            let (expected, is_correct) = if *due_stage > stage {
+                ("open", history.is_open())
+            } else {
+                ("finished", history.is_finished())
+            };
+
+            if !is_correct {
+                return Err(format!("order {id} must be {expected} in stage {stage}: {history:?}").into());
+            }
+        }
+        self.replay(&histories)
+    }
+
+    /// Ends the holds that are due, and returns the retries of this stage.
+    fn prepare_retries(&self, stage: usize) -> Result<Vec<(Uuid, &'static str)>> {
+        let mut calls = Vec::new();
+        for order in &self.held_orders {
+            if order.due_stage == stage {
+                fs::remove_file(self.ledger.hold_file(order.id))?;
+            }
+            if order.due_stage <= stage || order.is_retried_early {
+                calls.push((order.id, order.checkout));
+            }
+        }
+        Ok(calls)
+    }
+
+    /// Adds an order per checkout and later stage, and returns their first calls.
+    fn hold_new_orders(&mut self, stage: usize) -> Result<Vec<(Uuid, &'static str)>> {
+        let [first, second] = CHECKOUTS;
+        let mut calls = Vec::new();
+
+        for due_stage in stage + 1..=LAST_STAGE {
+            for (opened_at, checkout, is_retried_early) in [(first, second, true), (second, first, false)] {
+                let id = Uuid::new_v4();
+                fs::write(self.ledger.hold_file(id), "")?;
+
+                self.held_orders.push(HeldOrder { id, due_stage, checkout, is_retried_early });
+                calls.push((id, opened_at));
+            }
+        }
+        Ok(calls)
+    }
+
+    /// Repeats orders that each version has finished, at each checkout.
+    fn replay(&mut self, histories: &BTreeMap<Uuid, History>) -> Result<()> {
+        for version in [self.release, CURRENT] {
+            let finished = histories
+                .iter()
+                .filter(|(_, history)| history.is_finished() && history.versions().last() == Some(version));
+
+            for checkout in CHECKOUTS {
+                let calls = Vec::from_iter(finished.clone().take(REPLAYS).map(|(id, _)| (*id, checkout)));
+                self.call(&calls)?;
+                self.replays += calls.len();
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the web tier place each order at its checkout, and waits until the results are in the ledger.
+    fn call(&mut self, calls: &[(Uuid, &str)]) -> Result<()> {
+        let web = self.processes.get_mut(WEB).expect("all apps were started");
+        web.request(&serde_json::to_string(calls)?).map(drop)
+    }
+
+    /// Returns the numbers of the run, or an error unless each order has finished once.
+    fn check_all_orders(&self) -> Result<String> {
+        let histories = History::read_all(&self.ledger)?;
+        let orders = histories.len();
+
+        let wrong = Vec::from_iter(histories.iter().filter(|(_, history)| !history.is_finished()));
+        if let Some((id, history)) = wrong.first() {
+            let count = wrong.len();
+            return Err(format!(
+                "{count} of {orders} orders have failed or run twice, such as {id}: {history:?}"
+            )
+            .into());
+        }
+
+        let upgraded = self.count_held_orders(&histories, self.release, CURRENT);
+        let rolled_back = self.count_held_orders(&histories, CURRENT, self.release);
+        let summary = format!(
+            "orders={orders} open_at_upgrade={upgraded} open_at_rollback={rolled_back} replays={}",
+            self.replays
+        );
+
+        if upgraded == 0 || rolled_back == 0 {
+            return Err(format!("open orders must change their version in both directions: {summary}").into());
+        }
+        Ok(summary)
+    }
+
+    fn count_held_orders(
+        &self,
+        histories: &BTreeMap<Uuid, History>,
+        opened_by: &str,
+        finished_by: &str,
+    ) -> usize {
+        let held = self.held_orders.iter().map(|order| &histories[&order.id]);
+        held.filter(|history| history.versions().next() == Some(opened_by))
+            .filter(|history| history.versions().last() == Some(finished_by))
+            .count()
+    }
+}

@@ -1,0 +1,54 @@
+//! The events of one order, and the sequences of them that are correct.
+
+use std::{collections::BTreeMap, fs};
+
+use rpcnet::Result;
+use uuid::Uuid;
+
+use crate::app::ledger::{Event, Ledger};
+
+#[derive(Debug, Default)]
+pub(crate) struct History(Vec<Event>);
+
+impl History {
+    /// Returns the history of each order.
+    pub(crate) fn read_all(ledger: &Ledger) -> Result<BTreeMap<Uuid, Self>> {
+        let text = fs::read_to_string(ledger.events_file())?;
+        let mut histories = BTreeMap::<Uuid, Self>::new();
+
+        // An app can be writing the last line.
+        for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
+            let (order, event) = serde_json::from_str(line)?;
+            histories.entry(order).or_default().0.push(event);
+        }
+        Ok(histories)
+    }
+
+    /// Returns whether the order has one charge, no parcel and no failed call.
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.without_starts()[..], [Event::Charged(_)])
+    }
+
+    /// Returns whether the order has one charge and one parcel, and each call since has returned them without running the handler.
+    pub(crate) fn is_finished(&self) -> bool {
+        let [&Event::Charged(charge), &Event::Shipped(parcel), ref results @ ..] = self.without_starts()[..]
+        else {
+            return false;
+        };
+
+        let expected = Event::Confirmed { charge, parcel };
+        !results.is_empty() && self.0.iter().rev().take(results.len()).all(|event| *event == expected)
+    }
+
+    /// Returns the version of checkout in each run.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|event| match event {
+            Event::Started { version } => Some(version.as_str()),
+            _ => None,
+        })
+    }
+
+    fn without_starts(&self) -> Vec<&Event> {
+        self.0.iter().filter(|event| !matches!(event, Event::Started { .. })).collect()
+    }
+}
