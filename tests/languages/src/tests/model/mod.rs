@@ -1,7 +1,5 @@
 //! The model of types from which the OpenAPI document and the clients are generated.
 
-#![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
-
 mod check;
 mod described;
 mod formats;

@@ -24,13 +24,12 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use rpcnet_simulators::{
-    CallSample, CallSamples, HandlerBehavior, LoadGenerator, Metric, Report, SimulatedHandler, format_millis,
-    sweep,
+    CallSamples, HandlerBehavior, LoadGenerator, Metric, Report, SimulatedHandler, format_millis, sweep,
 };
 
 use self::{
     args::Args,
-    cluster::{LoadTestCluster, ServerLimits, WorkerNode},
+    cluster::{LoadTestCluster, ServerLimits},
     scenario::{Scenario, ScenarioFuture, in_virtual_time, run_scenario},
     scenarios::SCENARIOS,
 };

@@ -254,7 +254,7 @@ async fn the_roots_of_the_system_verify_the_server() {
     let roots = tempfile::NamedTempFile::new().unwrap();
     fs::write(&roots, authority).unwrap();
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
-    test.arg("the_roots_of_the_system_verify_the_server").env("SSL_CERT_FILE", roots.path());
+    test.args(["--ignored", "the_roots_of_the_system_verify_the_server"]).env("SSL_CERT_FILE", roots.path());
 
     let output = test.env(URL_VARIABLE, url).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");

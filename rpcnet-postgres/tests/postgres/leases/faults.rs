@@ -15,11 +15,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use sqlx::PgPool;
 use tokio::time::{sleep, timeout};
 
-use crate::store::BEGIN_AT_EACH_LEVEL;
+use super::store::BEGIN_AT_EACH_LEVEL;
 
 /// Makes the test below act as a candidate for the lease, in the database with this URL.
 const CANDIDATE_VARIABLE: &str = "RPCNET_TEST_LEASE_CANDIDATE";
-const TEST_NAME: &str = "faults::no_stale_write_passes_the_fence";
+const TEST_NAME: &str = "leases::faults::no_stale_write_passes_the_fence";
 
 const LEASE_DURATION: Duration = Duration::from_millis(300);
 /// Generous, because the machine of a test can be overloaded.

@@ -1,4 +1,4 @@
-//! Tests of `PostgresStore` with a real PostgreSQL.
+//! Tests of the store and the leases with a real PostgreSQL.
 
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic reports its location")]
@@ -7,6 +7,7 @@ mod bank;
 mod commit;
 mod connect;
 mod format;
+mod leases;
 #[path = "../../../rpcnet-cluster/src/test_support/log.rs"]
 mod log;
 mod maintenance;
@@ -14,3 +15,7 @@ mod other_driver;
 mod outages;
 mod proxy;
 mod records;
+mod releases;
+
+// The modules of the fixtures are also compiled inside of `rpcnet`, so they refer to it as `crate`.
+use rpcnet::*;

@@ -1,18 +1,14 @@
 //! Tests with the databases that releases have written.
 
-#![cfg(unix)]
-#![expect(clippy::unwrap_used, reason = "a panic reports its location")]
-
-#[path = "../../rpcnet/fixtures/orders.rs"]
+#[path = "../../../rpcnet/fixtures/orders.rs"]
 #[expect(dead_code, reason = "the generator uses the rest")]
 mod orders;
-#[path = "../../rpcnet/fixtures/payments.rs"]
+#[path = "../../../rpcnet/fixtures/payments.rs"]
 #[expect(dead_code, reason = "only `2b7d8f3` has further encodings")]
 mod payments;
 
 use std::time::Duration;
 
-// The modules are also compiled inside of `rpcnet`, so they refer to it as `crate`.
 use rpcnet::*;
 use rpcnet_cluster::lease::{LeaseRequest, LeaseStore};
 use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
@@ -25,7 +21,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 fn restore() -> TestPostgres {
     let postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../fixtures/f9a3adc4/database.sql"));
+    postgres.sql(include_str!("../../fixtures/f9a3adc4/database.sql"));
     postgres
 }
 
@@ -50,11 +46,11 @@ async fn records_of_f9a3adc4_are_replayed() {
 #[ignore = "needs PostgreSQL"]
 async fn records_of_17f69c7e_are_replayed_also_in_a_namespace_after_a_failover() {
     let mut postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../fixtures/17f69c7e/database.sql"));
+    postgres.sql(include_str!("../../fixtures/17f69c7e/database.sql"));
     assert_replays(&postgres, "rpcnet", &postgres.url()).await;
 
     postgres.fail_over();
-    postgres.sql(include_str!("../fixtures/17f69c7e/namespace.sql"));
+    postgres.sql(include_str!("../../fixtures/17f69c7e/namespace.sql"));
     let read_versions = || postgres.sql("SELECT * FROM rpcnet_shop.versions ORDER BY 1, 2");
     let versions = read_versions();
 
@@ -123,7 +119,7 @@ async fn leases_of_f9a3adc4_keep_their_holders_and_tokens() {
 
 #[test]
 fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
-    let steps = include_str!("../fixtures/f9a3adc4/leases.sql").strip_suffix("END $rpcnet$;\n").unwrap();
+    let steps = include_str!("../../fixtures/f9a3adc4/leases.sql").strip_suffix("END $rpcnet$;\n").unwrap();
     assert!(PostgresLeases::schema_sql().starts_with(steps));
 }
 
@@ -131,7 +127,7 @@ fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
 #[ignore = "needs PostgreSQL"]
 async fn records_of_f715cfd7_are_replayed() {
     let postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../fixtures/f715cfd7/database.sql"));
+    postgres.sql(include_str!("../../fixtures/f715cfd7/database.sql"));
 
     assert_replays(&postgres, "rpcnet", &postgres.url()).await;
 }
@@ -140,7 +136,7 @@ async fn records_of_f715cfd7_are_replayed() {
 #[ignore = "needs PostgreSQL"]
 async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
     let postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../fixtures/f715cfd7/orders.sql"));
+    postgres.sql(include_str!("../../fixtures/f715cfd7/orders.sql"));
 
     let url = format!("{}&namespace=orders&lease=1h&timeout=2min", postgres.url());
     orders::check_retries(PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap()).await;
