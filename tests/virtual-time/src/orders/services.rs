@@ -56,7 +56,7 @@ pub struct Row {
     pub charge: u32,
 }
 
-/// The place of the rows.
+/// Stores the rows.
 pub trait Database: Send + Sync + 'static {
     /// Adds a row in one transaction with the record of the call.
     fn commit(&self, ctx: &Context, row: Row) -> impl Future<Output = Result<Row, ShopError>> + Send;

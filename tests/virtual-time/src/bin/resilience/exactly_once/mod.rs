@@ -28,7 +28,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     run: |seed| Box::pin(async move { run(seed) }) as ScenarioFuture,
 };
 
-/// The place of the records. Those in redb survive a crash.
+/// The store of the records. Those in redb survive a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreKind {
     Memory,

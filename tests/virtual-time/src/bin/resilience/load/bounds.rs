@@ -10,6 +10,11 @@ use super::{
 /// The seed for which the bounds hold.
 pub(super) const SEED: u64 = 1;
 
+/// The useful work under overload, in percent, in the cells that only a long run has.
+const FURTHER_USEFUL_WORK_MIN: f64 = 90.0;
+/// The mean useful work at the bottlenecks, in percent. That of a single shared bottleneck depends much on chance.
+pub(super) const MEAN_IDEAL_WORK_MIN: f64 = 73.0;
+
 /// The cells of a short run. Each must meet all its goals; a listed bound replaces a goal that is far from the measured value.
 ///
 /// Some bounds miss their goal. Rule 18 of ARCHITECTURE.md permits no limit before calls time out, so each overload first loses some
@@ -48,7 +53,7 @@ pub(super) fn is_fixed(cell: &AnyCell) -> bool {
     listed_bounds(cell).is_some()
 }
 
-/// Returns whether the defaults must leave the load of the cell alone.
+/// Returns whether the defaults must not limit the load of the cell.
 fn is_ordinary(cell: &AnyCell) -> bool {
     match cell {
         AnyCell::Case(cell) => {
@@ -58,14 +63,23 @@ fn is_ordinary(cell: &AnyCell) -> bool {
     }
 }
 
-/// Returns the bound that a value breaks. Cells that are neither fixed nor ordinary have bounds only for the rules.
-pub(super) fn broken_bound(cell: &AnyCell, goal: Goal, value: f64) -> Option<f64> {
-    if !(goal.is_rule() || is_fixed(cell) || is_ordinary(cell)) {
-        return None;
+fn bound(cell: &AnyCell, goal: Goal) -> Option<f64> {
+    if goal.is_rule() || is_fixed(cell) || is_ordinary(cell) {
+        let listed = listed_bounds(cell).unwrap_or_default().iter().find(|(other, _)| *other == goal);
+        return Some(listed.map_or(goal.definition().bound, |(_, bound)| *bound));
     }
 
-    let listed = listed_bounds(cell).unwrap_or_default().iter().find(|(other, _)| *other == goal);
-    let bound = listed.map_or(goal.definition().bound, |(_, bound)| *bound);
+    match (goal, cell) {
+        (UsefulWork, _) => Some(FURTHER_USEFUL_WORK_MIN),
+        // On uneven workers, some calls of seconds miss their timeout.
+        (Goal::Failures, AnyCell::Case(cell)) if cell.call_time < 1_000 => Some(0.0),
+        _ => None,
+    }
+}
+
+/// Returns the bound that a value breaks.
+pub(super) fn broken_bound(cell: &AnyCell, goal: Goal, value: f64) -> Option<f64> {
+    let bound = bound(cell, goal)?;
 
     let passes = goal.shortfall(value) <= goal.shortfall(bound);
     (!passes).then_some(bound)
@@ -95,9 +109,11 @@ mod tests {
     }
 
     #[test]
-    fn another_cell_fails_only_if_it_breaks_a_rule_or_harms_ordinary_load() {
+    fn another_cell_fails_only_if_it_breaks_a_rule_or_loses_calls() {
         assert!(passes("Flood, 2 ms, clients: 1, tiers: 1", Median, 200.0));
         assert!(!passes("Flood, 2 ms, clients: 1, tiers: 1", Goal::DoubleRuns, 1.0));
+        assert!(!passes("Flood, 2 ms, clients: 1, tiers: 1", UsefulWork, 89.0));
+        assert!(!passes("Slots, 2 ms, clients: 1, tiers: 1", Goal::Failures, 1.0));
         assert!(!passes("Burst, 2 ms, clients: 1, tiers: 1", Goal::Failures, 1.0));
         assert!(!passes("Ordinary: TwoJobs", Goal::FurtherLosses, 1.0));
     }

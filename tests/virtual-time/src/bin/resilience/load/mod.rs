@@ -83,6 +83,7 @@ fn run(seed: u64) -> Report {
         Some(filter) => filter.split('|').any(|part| cell.to_string().contains(part)),
         None => sweep::is_complete() || bounds::is_fixed(cell),
     });
+    assert!(!cells.is_empty(), "RPCNET_LOAD_CELLS matches no cell: set it to a name such as `Overload`");
 
     let results = sweep::run_on_all_cores(&cells, |cell| {
         let measurements = match cell {
@@ -93,10 +94,14 @@ fn run(seed: u64) -> Report {
         (*cell, measurements)
     });
 
+    let has_default_load = seed == bounds::SEED && !workload::is_customized();
+    let judges_mean = has_default_load && filter.is_none();
+
     let goals = results.iter().flat_map(|(_, measurements)| measurements).map(|(goal, _)| *goal);
-    let mut metrics =
-        Vec::from_iter(BTreeSet::from_iter(goals).into_iter().map(|goal| goal_metric(goal, &results)));
-    metrics.push(bounds_metric(&results, seed == bounds::SEED && !workload::is_customized()));
+    let mut metrics = Vec::from_iter(
+        BTreeSet::from_iter(goals).into_iter().map(|goal| goal_metric(goal, &results, judges_mean)),
+    );
+    metrics.push(bounds_metric(&results, has_default_load));
 
     Report {
         setup: format!(
@@ -119,7 +124,7 @@ fn format_values(measurements: &Measurements) -> String {
 }
 
 /// Returns the worst value of the cells, or the mean of the bottlenecks.
-fn goal_metric(goal: Goal, results: &[(AnyCell, Measurements)]) -> Metric {
+fn goal_metric(goal: Goal, results: &[(AnyCell, Measurements)], judges_mean: bool) -> Metric {
     let measurements = results.iter().flat_map(|(_, measurements)| measurements);
     let mut values =
         Vec::from_iter(measurements.filter(|(other, _)| *other == goal).map(|(_, value)| *value));
@@ -131,6 +136,17 @@ fn goal_metric(goal: Goal, results: &[(AnyCell, Measurements)]) -> Metric {
 
     let definition = goal.definition();
     let description = format!("{} ({} in {met} of {count} cells)", definition.description, definition.goal);
+    if goal == Goal::IdealWork && judges_mean {
+        let description = format!("{description} (bound: {})", bounds::MEAN_IDEAL_WORK_MIN);
+        let is_met = value >= bounds::MEAN_IDEAL_WORK_MIN;
+        return Metric::with_goal(
+            definition.key,
+            description,
+            format!("{value:.2}"),
+            "within the bound",
+            is_met,
+        );
+    }
     Metric::informational(definition.key, description, format!("{value:.2}"))
 }
 

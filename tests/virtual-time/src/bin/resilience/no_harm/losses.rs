@@ -8,6 +8,8 @@ use crate::Metric;
 
 /// The share of the calls that the defaults may lose in the systems whose plain run loses none.
 const LOSS_SHARE_MAX: f64 = 0.001;
+/// A system whose plain run loses more than this share of the calls has a major fault or overload.
+const MINOR_LOSS_SHARE: f64 = 0.05;
 
 /// The failed calls of one system, with the default settings and with the plain ones.
 #[derive(Debug, Clone, Default)]
@@ -26,27 +28,35 @@ impl Losses {
     }
 }
 
-/// Returns two sums, so that the gains in overloaded systems cannot hide losses in healthy ones.
-pub(super) fn sum_metrics(seeds: &[(u64, Losses)]) -> [Metric; 2] {
-    let (healthy, troubled): (Vec<_>, Vec<_>) =
-        seeds.iter().map(|(_, losses)| losses).partition(|losses| losses.plain == 0);
-    let sum =
-        |systems: &[&Losses], count: fn(&Losses) -> usize| systems.iter().copied().map(count).sum::<usize>();
+/// Returns a sum for each size of the plain losses, so that the gains in overloaded systems cannot hide losses in the others.
+pub(super) fn sum_metrics(seeds: &[(u64, Losses)]) -> [Metric; 3] {
+    let [mut healthy, mut minor, mut major] = <[Losses; 3]>::default();
+    for (_, losses) in seeds {
+        let sum = match losses.plain {
+            0 => &mut healthy,
+            plain if plain as f64 <= MINOR_LOSS_SHARE * losses.calls as f64 => &mut minor,
+            _ => &mut major,
+        };
+        sum.calls += losses.calls;
+        sum.defaults += losses.defaults;
+        sum.plain += losses.plain;
+    }
 
-    let calls = sum(&healthy, |losses| losses.calls);
-    let lost = sum(&healthy, |losses| losses.defaults);
-    let description =
-        format!("rule 18: lost calls in the {} systems where plain loses none of {calls}", healthy.len());
-    let is_met = lost as f64 <= LOSS_SHARE_MAX * calls as f64;
-    let of_healthy = Metric::with_goal("lost_alone", description, lost, "at most 0.1 %", is_met);
-
-    let plain = sum(&troubled, |losses| losses.plain);
-    let lost = sum(&troubled, |losses| losses.defaults);
-    let description =
-        format!("rule 18: lost calls in the {} systems where plain loses {plain}", troubled.len());
-    let of_troubled = Metric::with_goal("lost_too", description, lost, "no more than plain", lost <= plain);
-
-    [of_healthy, of_troubled]
+    let metric = |key, sum: &Losses, goal, bound| {
+        let description =
+            format!("rule 18: lost calls in the systems where plain loses {} of {}", sum.plain, sum.calls);
+        Metric::with_goal(key, description, sum.defaults, goal, sum.defaults <= bound)
+    };
+    [
+        metric(
+            "lost_when_healthy",
+            &healthy,
+            "at most 0.1 %",
+            (LOSS_SHARE_MAX * healthy.calls as f64) as usize,
+        ),
+        metric("lost_in_minor_faults", &minor, "no more than plain", minor.plain),
+        metric("lost_in_major_faults", &major, "no more than plain", major.plain),
+    ]
 }
 
 /// Returns the seed in which the defaults lose the largest share of the calls beyond the plain run.
@@ -76,14 +86,15 @@ mod tests {
 
     #[test]
     fn one_seed_may_be_worse_than_plain_but_not_the_sum() {
-        assert!(passes(&[(90, 10), (20, 100)]));
-        assert!(!passes(&[(91, 10), (20, 100)]));
+        assert!(passes(&[(280, 100), (20, 200)]));
+        assert!(!passes(&[(281, 100), (20, 200)]));
     }
 
     #[test]
-    fn gains_in_an_overload_do_not_hide_losses_in_healthy_systems() {
+    fn gains_in_an_overload_do_not_hide_losses_in_other_systems() {
         assert!(passes(&[(2, 0), (0, 0), (0, 900)]));
         assert!(!passes(&[(3, 0), (0, 0), (0, 900)]));
+        assert!(!passes(&[(30, 1), (0, 900)]));
     }
 
     #[test]
