@@ -158,9 +158,14 @@ async fn each_seed_of_a_list_is_used() {
 }
 
 #[tokio::test]
-async fn the_security_and_state_files_of_17f69c7e_start_a_worker_and_a_caller() {
+async fn the_security_and_state_files_since_17f69c7e_start_a_worker_and_a_caller() {
+    start_with_files_of("17f69c7e").await;
+    start_with_files_of("f715cfd7").await;
+}
+
+async fn start_with_files_of(release: &str) {
     let fixtures =
-        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../rpcnet-cluster/fixtures/17f69c7e");
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../rpcnet-cluster/fixtures").join(release);
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
     for name in ["security.toml", "caller.toml", "gossip.keys", "node.state"] {

@@ -19,6 +19,10 @@ use self::payments::{
 
 const HOUR: Duration = Duration::from_secs(3600);
 
+fn read_fixture(release: &str, name: &str) -> String {
+    std::fs::read_to_string(format!("{}/fixtures/{release}/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
 fn restore() -> TestPostgres {
     let postgres = TestPostgres::spawn();
     postgres.sql(include_str!("../../fixtures/f9a3adc4/database.sql"));
@@ -44,13 +48,18 @@ async fn records_of_f9a3adc4_are_replayed() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn records_of_17f69c7e_are_replayed_also_in_a_namespace_after_a_failover() {
+async fn records_since_17f69c7e_are_replayed_also_in_a_namespace_after_a_failover() {
+    check_records_and_namespace("17f69c7e").await;
+    check_records_and_namespace("f715cfd7").await;
+}
+
+async fn check_records_and_namespace(release: &str) {
     let mut postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../../fixtures/17f69c7e/database.sql"));
+    postgres.sql(&read_fixture(release, "database.sql"));
     assert_replays(&postgres, "rpcnet", &postgres.url()).await;
 
     postgres.fail_over();
-    postgres.sql(include_str!("../../fixtures/17f69c7e/namespace.sql"));
+    postgres.sql(&read_fixture(release, "namespace.sql"));
     let read_versions = || postgres.sql("SELECT * FROM rpcnet_shop.versions ORDER BY 1, 2");
     let versions = read_versions();
 
@@ -121,15 +130,6 @@ async fn leases_of_f9a3adc4_keep_their_holders_and_tokens() {
 fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
     let steps = include_str!("../../fixtures/f9a3adc4/leases.sql").strip_suffix("END $rpcnet$;\n").unwrap();
     assert!(PostgresLeases::schema_sql().starts_with(steps));
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn records_of_f715cfd7_are_replayed() {
-    let postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../../fixtures/f715cfd7/database.sql"));
-
-    assert_replays(&postgres, "rpcnet", &postgres.url()).await;
 }
 
 #[tokio::test]

@@ -177,7 +177,6 @@ impl Listener for TcpSocketListener {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
 
     use super::*;
 
@@ -199,21 +198,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_of_a_socket_to_itself_is_refused_and_frees_its_port() {
-        for ip in ["127.0.0.1:0", "[::1]:0"] {
-            let any_port = ip.parse().expect("the address is valid");
-            let socket = new_socket(any_port).expect("the system has sockets");
-            if let Err(error) = socket.bind(any_port) {
-                // The test harness would hide the output of `eprintln!`.
-                writeln!(io::stderr(), "skipped: cannot bind {ip}: {error}").unwrap();
-                continue;
-            }
-            let addr = socket.local_addr().expect("the socket is bound");
-            let error = connect_socket(socket, addr).await.expect_err("no server is listening");
-            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{error}");
-            // Without the option that ignores old connections.
-            let socket = new_socket(addr).expect("the system has sockets");
-            socket.bind(addr).expect("the port is free");
-        }
+        check_connection_to_itself("127.0.0.1:0").await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs IPv6"]
+    async fn a_connection_of_an_ipv6_socket_to_itself_is_refused_too() {
+        check_connection_to_itself("[::1]:0").await;
+    }
+
+    async fn check_connection_to_itself(ip: &str) {
+        let any_port = ip.parse().expect("the address is valid");
+        let socket = new_socket(any_port).expect("the system has sockets");
+        socket.bind(any_port).expect("the host has this address");
+        let addr = socket.local_addr().expect("the socket is bound");
+        let error = connect_socket(socket, addr).await.expect_err("no server is listening");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{error}");
+        // Without the option that ignores old connections.
+        let socket = new_socket(addr).expect("the system has sockets");
+        socket.bind(addr).expect("the port is free");
     }
 
     #[tokio::test]

@@ -172,10 +172,15 @@ fn tables_of_the_application_are_kept() {
 }
 
 #[tokio::test]
-async fn aliases_of_17f69c7e_lead_to_their_records() {
+async fn aliases_since_17f69c7e_lead_to_their_records() {
+    check_aliases("17f69c7e").await;
+    check_aliases("f715cfd7").await;
+}
+
+async fn check_aliases(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("aliases");
-    fs::write(&path, unpack_file("17f69c7e", "aliases.redb.gz")).unwrap();
+    fs::write(&path, unpack_file(release, "aliases.redb.gz")).unwrap();
     let server = aliases::start_server(RedbStore::open(path, limits()).unwrap()).await;
 
     for (id, _, name) in aliases::CALLS {

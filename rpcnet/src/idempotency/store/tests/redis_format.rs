@@ -260,9 +260,14 @@ async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn a_namespace_of_17f69c7e_keeps_its_records_and_its_cluster() {
+async fn a_namespace_since_17f69c7e_keeps_its_records_and_its_cluster() {
+    check_namespace("17f69c7e").await;
+    check_namespace("f715cfd7").await;
+}
+
+async fn check_namespace(release: &str) {
     let redis = TestRedis::start(&[]);
-    load(&redis, &read_text("17f69c7e", "namespace.redis"));
+    load(&redis, &read_text(release, "namespace.redis"));
 
     let store =
         RedisStore::connect(&format!("{}?namespace=shop", redis.url()), settings(limits())).await.unwrap();

@@ -1,6 +1,6 @@
 //! The shop whose apps are replaced one by one while orders are open.
 //!
-//! Each *stage* replaces half of the workers. The deployment then finishes orders of each earlier stage, opens orders for each later
+//! Each *phase* replaces half of the workers. The deployment then finishes orders of each earlier phase, opens orders for each later
 //! one, and repeats finished ones.
 
 use std::{
@@ -29,10 +29,10 @@ const CHECKOUTS: [&str; 2] = ["checkout-1", "checkout-2"];
 const HALVES: [&[&str]; 2] =
     [&[CHECKOUTS[0], "payment-1", "shipping-1"], &["payment-2", "shipping-2", WEB, CHECKOUTS[1]]];
 
-/// Stage 0 is the start. Two stages lead to the current code, and two lead back.
-const LAST_STAGE: usize = 4;
+/// Phase 0 is the start. Two phases lead to the current code, and two lead back.
+const LAST_PHASE: usize = 4;
 
-/// The number of finished orders per version that each checkout replays in a stage.
+/// The number of finished orders per version that each checkout replays in a phase.
 const REPLAYS: usize = 8;
 
 /// No record and no claim expires during the run, also on a busy machine.
@@ -85,13 +85,13 @@ struct AppDeployment<'a> {
     replays: usize,
 }
 
-/// An order that shipping refuses until a later stage.
+/// An order that shipping refuses until a later phase.
 struct HeldOrder {
     id: Uuid,
-    due_stage: usize,
+    due_phase: usize,
     /// The checkout that gets its retries. The other one has opened it.
     checkout: &'static str,
-    /// Whether it is also retried in the stages before, so that both versions write to its log.
+    /// Whether it is also retried in the phases before, so that both versions write to its log.
     is_retried_early: bool,
 }
 
@@ -102,13 +102,13 @@ impl AppDeployment<'_> {
         }
         self.place_orders(0)?;
 
-        for stage in 1..=LAST_STAGE {
-            let version = if stage <= HALVES.len() { CURRENT } else { self.release };
-            for label in HALVES[(stage - 1) % HALVES.len()] {
+        for phase in 1..=LAST_PHASE {
+            let version = if phase <= HALVES.len() { CURRENT } else { self.release };
+            for label in HALVES[(phase - 1) % HALVES.len()] {
                 self.stop(label)?;
                 self.start(label, version)?;
             }
-            self.place_orders(stage)?;
+            self.place_orders(phase)?;
         }
 
         // The last orders still need the workers.
@@ -145,51 +145,51 @@ impl AppDeployment<'_> {
         self.processes.remove(label).expect("all apps were started").stop().map(drop)
     }
 
-    fn place_orders(&mut self, stage: usize) -> Result<()> {
-        let calls = [self.prepare_retries(stage)?, self.hold_new_orders(stage)?].concat();
+    fn place_orders(&mut self, phase: usize) -> Result<()> {
+        let calls = [self.prepare_retries(phase)?, self.hold_new_orders(phase)?].concat();
         self.call(&calls)?;
 
         let histories = History::read_all(&self.ledger)?;
-        for HeldOrder { id, due_stage, .. } in &self.held_orders {
+        for HeldOrder { id, due_phase, .. } in &self.held_orders {
             let history = histories.get(id).ok_or_else(|| format!("order {id} has not run"))?;
-            let (expected, is_correct) = if *due_stage > stage {
+            let (expected, is_correct) = if *due_phase > phase {
                 ("open", history.is_open())
             } else {
                 ("finished", history.is_finished())
             };
 
             if !is_correct {
-                return Err(format!("order {id} must be {expected} in stage {stage}: {history:?}").into());
+                return Err(format!("order {id} must be {expected} in phase {phase}: {history:?}").into());
             }
         }
         self.replay(&histories)
     }
 
-    /// Ends the holds that are due, and returns the retries of this stage.
-    fn prepare_retries(&self, stage: usize) -> Result<Vec<(Uuid, &'static str)>> {
+    /// Ends the holds that are due, and returns the retries of this phase.
+    fn prepare_retries(&self, phase: usize) -> Result<Vec<(Uuid, &'static str)>> {
         let mut calls = Vec::new();
         for order in &self.held_orders {
-            if order.due_stage == stage {
+            if order.due_phase == phase {
                 fs::remove_file(self.ledger.hold_file(order.id))?;
             }
-            if order.due_stage <= stage || order.is_retried_early {
+            if order.due_phase <= phase || order.is_retried_early {
                 calls.push((order.id, order.checkout));
             }
         }
         Ok(calls)
     }
 
-    /// Adds an order per checkout and later stage, and returns their first calls.
-    fn hold_new_orders(&mut self, stage: usize) -> Result<Vec<(Uuid, &'static str)>> {
+    /// Adds an order per checkout and later phase, and returns their first calls.
+    fn hold_new_orders(&mut self, phase: usize) -> Result<Vec<(Uuid, &'static str)>> {
         let [first, second] = CHECKOUTS;
         let mut calls = Vec::new();
 
-        for due_stage in stage + 1..=LAST_STAGE {
+        for due_phase in phase + 1..=LAST_PHASE {
             for (opened_at, checkout, is_retried_early) in [(first, second, true), (second, first, false)] {
                 let id = Uuid::new_v4();
                 fs::write(self.ledger.hold_file(id), "")?;
 
-                self.held_orders.push(HeldOrder { id, due_stage, checkout, is_retried_early });
+                self.held_orders.push(HeldOrder { id, due_phase, checkout, is_retried_early });
                 calls.push((id, opened_at));
             }
         }

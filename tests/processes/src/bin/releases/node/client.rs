@@ -22,7 +22,7 @@ const CONCURRENT_CALLS: usize = 4;
 const REPLAYS: usize = 30;
 
 /// The pause between two rounds of a caller, which leaves processor time for the other processes.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(30);
 
 /// The time in which a registry must list all workers.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
