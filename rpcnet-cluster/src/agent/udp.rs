@@ -125,7 +125,10 @@ mod tests {
         let addr: SocketAddr = loopback.parse().unwrap();
         let closed = UdpSocket::bind(addr).await.unwrap();
         let closed_addr = closed.local_addr().unwrap();
-        drop(closed);
+        // The system now refuses the datagrams of all other senders. A dropped socket could stay open: a process that another test
+        // starts has a copy of it until `exec`.
+        closed.connect(closed_addr).await.unwrap();
+
         let (sender, receiver) = (Arc::new(Udp::bind(addr).unwrap()), Arc::new(Udp::bind(addr).unwrap()));
         sender.0.writable().await.unwrap();
         receiver.0.writable().await.unwrap();

@@ -216,7 +216,13 @@ mod tests {
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{error}");
         // Without the option that ignores old connections.
         let socket = new_socket(addr).expect("the system has sockets");
-        socket.bind(addr).expect("the port is free");
+
+        // A process that another test starts has a copy of the old socket until `exec`. `TIME_WAIT` would last 60 s.
+        let started_at = std::time::Instant::now();
+        while let Err(error) = socket.bind(addr) {
+            assert!(started_at.elapsed().as_secs() < 10, "the port is not free: {error}");
+            std::thread::yield_now();
+        }
     }
 
     #[tokio::test]
