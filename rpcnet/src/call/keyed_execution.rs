@@ -4,6 +4,8 @@ use std::{any::Any, fmt};
 
 use tokio::sync::futures::Notified;
 
+use crate::base::Status;
+
 /// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
 pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Returns whether the request may have run before.
@@ -14,4 +16,12 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
 
     /// Returns a future that completes when a repeated call of any request has stopped waiting.
     fn attached_call_ended(&self) -> Notified<'_>;
+
+    /// Returns the `ClaimedRecord` of a request whose record is in a store.
+    fn store_record(&self) -> Option<&dyn Any>;
+
+    /// Returns an error if the request must not get a result now.
+    fn check_complete(&self) -> Result<(), Status> {
+        Ok(())
+    }
 }

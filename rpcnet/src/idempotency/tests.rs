@@ -95,7 +95,7 @@ fn query_of(id: u128, turn: u64) -> HandoverQuery<'static> {
 }
 
 async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNote {
-    cache.handle_query(now(), query_of(id, turn)).await.unwrap()
+    cache.handovers.handle_query(now(), query_of(id, turn)).await.unwrap()
 }
 
 fn call_in_turn(id: u128, number: u64) -> KeyedCall<'static> {
@@ -124,10 +124,10 @@ async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
     // The note does not change the rules for an unknown outcome.
     assert_eq!(replay(&cache, &call_in_turn(2, 6)).await, OUTCOME_UNKNOWN);
     let rerun = begin_execution(&cache, &KeyedCall { rerun_on_unknown: true, ..call_in_turn(2, 6) }).await;
-    assert!(rerun.running_request(None).is_rerun);
+    assert!(rerun.running_request().is_rerun);
 
     // A server that was missed returns its records, and runs a new request only after a search.
-    cache.handle_missed(now(), None);
+    cache.handovers.handle_missed(now(), None);
     assert_eq!(replay(&cache, &call_in_turn(1, 7)).await, Ok(response(3)));
     let KeyedCallAction::Return(Err(status)) = begin_call(&cache, &call_in_turn(3, 1)).await else {
         panic!("expected a note")
@@ -144,12 +144,12 @@ async fn unverified_queries_have_their_own_share_and_a_short_lifetime() {
     let cache = IdempotencyCache::new(limits, None, now());
     let unverified = |id| HandoverQuery { is_unverified: true, timeout: Duration::MAX, ..query_of(id, 1) };
 
-    assert_eq!(cache.handle_query(now(), unverified(1)).await.unwrap().targets, [9]);
-    cache.handle_query(now(), unverified(2)).await.unwrap_err();
+    assert_eq!(cache.handovers.handle_query(now(), unverified(1)).await.unwrap().targets, [9]);
+    cache.handovers.handle_query(now(), unverified(2)).await.unwrap_err();
     assert_eq!(query(&cache, 3, 1).await.targets, [9]);
 
     let later = now() + Duration::from_secs(600);
-    assert_eq!(cache.handle_query(later, unverified(2)).await.unwrap().targets, [9]);
+    assert_eq!(cache.handovers.handle_query(later, unverified(2)).await.unwrap().targets, [9]);
 }
 
 #[tokio::test]
@@ -169,12 +169,12 @@ async fn a_server_without_room_for_a_note_keeps_the_request_id() {
         let _lease = begin_execution(&cache, &call_in_turn(1, 1)).await;
         query(&cache, 2, 1).await;
 
-        let refusal = cache.handle_query(now(), query_of(3, 1)).await.err();
+        let refusal = cache.handovers.handle_query(now(), query_of(3, 1)).await.err();
         assert_eq!(refusal.is_some(), when_full == WhenFull::Strict);
         assert!(refusal.is_none_or(|status| status.message().contains("entries_max")));
 
         let optional = HandoverQuery { is_note_optional: true, ..query_of(3, 7) };
-        assert_eq!(cache.handle_query(now(), optional).await.unwrap().turn, 7);
+        assert_eq!(cache.handovers.handle_query(now(), optional).await.unwrap().turn, 7);
         assert!(query(&cache, 1, 2).await.has_record);
     }
 }

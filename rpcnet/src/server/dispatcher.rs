@@ -75,7 +75,7 @@ impl RequestDispatcher {
         settings.admission().add_methods(&router);
 
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
-        settings.keyed_gauge.set_cache(&cache);
+        settings.keyed_gauge.set_records(&cache.records);
 
         let mut methods = router.method_versions().with_on_behalf(true);
         methods.accepts_steps = true;
@@ -105,21 +105,24 @@ impl RequestDispatcher {
 
     /// Returns the ids for the hello of a new connection.
     pub(crate) fn ids(&self) -> ServerIds {
-        ServerIds { process: self.process_id, records: self.cache.records_id() }
+        ServerIds { process: self.process_id, records: self.cache.records.records_id() }
     }
 
     /// Returns the methods for the hello of a new connection.
     pub(crate) fn methods_for_hello(&self) -> MethodVersions {
         let node = self.node.as_deref().map(ServerNode::id);
-        let terms = self.cache.handover_terms(Instant::now().into_std(), node);
+        let terms = self.cache.handovers.handover_terms(Instant::now().into_std(), node);
         let methods = self.methods.clone().with_on_behalf(self.gateways.on_behalf.is_some());
-        methods.with_handover(terms).with_short_queries(true).with_shared_records(self.cache.is_shared())
+        methods
+            .with_handover(terms)
+            .with_short_queries(true)
+            .with_shared_records(self.cache.records.is_shared())
     }
 
     /// Checks the health of the store while the future is polled.
     pub(crate) fn monitor_store(&self) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
         let cache = Arc::clone(&self.cache);
-        async move { cache.monitor_store().await }
+        async move { cache.records.monitor_store().await }
     }
 
     /// Starts to measure a call that has arrived at `now`.
@@ -256,7 +259,7 @@ impl RequestDispatcher {
         let is_unrouted = context.head().handover.is_some() && !context.head().is_routed;
         if is_unrouted
             && route.method.is_some_and(|method| method.descriptor.route.is_some())
-            && !self.cache.is_shared()
+            && !self.cache.records.is_shared()
         {
             let message = "call rejected: the client lacks the method's `route`, so the request id could run twice; update its \
                            trait, the `forwarded_services` of a gateway, or the `--schema` of the command";
@@ -353,7 +356,7 @@ impl RequestDispatcher {
 
     /// Returns whether there can be retries of keyed calls that no other server can answer.
     pub(crate) fn has_exclusive_records(&self) -> bool {
-        self.has_keyed_calls.get().is_some() && !self.cache.is_shared()
+        self.has_keyed_calls.get().is_some() && !self.cache.records.is_shared()
     }
 
     /// Waits until all detached calls have finished.

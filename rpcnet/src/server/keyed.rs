@@ -25,8 +25,8 @@ use crate::{
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
-        Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Steps,
-        Turn, http_record_owner, store::StoredResponse,
+        Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey,
+        RequestWithSteps, Steps, Turn, http_record_owner, store::StoredResponse,
     },
     wire::Reservation,
 };
@@ -43,19 +43,19 @@ impl RequestDispatcher {
         let owner = self.gateways.record_owner(context)?;
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
         let alias = self.alias_of(key, context);
-        let steps = route.rerun_on_unknown.then(|| Steps::new(key));
+        let steps = route.rerun_on_unknown.then(|| Steps::new(key, &self.cache.step_histories));
 
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
-            self.cache.warn_if_not_shared(&route.name);
+            self.cache.records.warn_if_not_shared(&route.name);
         }
 
         // A stored response can be replayed by a server of another version, which could not convert it from bincode.
-        if self.cache.has_store() {
+        if self.cache.records.has_store() {
             request.response_codecs = Codecs::ONLY_JSON;
         }
         let convert_with = route.method.map(|method| (method, request.response_codecs));
-        let deadline = context.deadline().filter(|_| self.cache.is_shared());
+        let deadline = context.deadline().filter(|_| self.cache.records.is_shared());
 
         let response: HandlerFuture = match self.look_up(route, key, &request) {
             // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
@@ -92,7 +92,7 @@ impl RequestDispatcher {
         };
 
         let Some(deadline) = deadline else { return Ok(response) };
-        let timeout = self.cache.lease_timeout(key, deadline);
+        let timeout = self.cache.records.lease_timeout(key, deadline);
         Ok(Box::pin(async move {
             tokio::select! {
                 biased;
@@ -127,18 +127,19 @@ impl RequestDispatcher {
             worker: context.identity(),
             timeout: Duration::ZERO,
         };
-        let note = self.cache.handle_query(Instant::now().into_std(), query).await?;
+        let note = self.cache.handovers.handle_query(Instant::now().into_std(), query).await?;
 
         Err(if note.has_record { hidden_record_error() } else { runs_at_port_error() })
     }
 
     /// Returns the name under which lookups must find a request, if a layer has replaced its HTTP client.
     fn alias_of(&self, key: RequestKey<'_>, context: &Context) -> Option<Box<Alias>> {
-        let gets_lookups = self.gateways.workers.is_some() && !self.cache.is_shared();
+        let gets_lookups = self.gateways.workers.is_some() && !self.cache.records.is_shared();
         let client = context.http_caller().filter(|_| gets_lookups)?.identity.as_ref().map(http_record_owner);
         let timeout = context.head().timeout.unwrap_or(Duration::MAX);
 
-        (client.as_ref() != key.caller).then(|| Box::new(Alias::new(&self.cache, key, client, timeout)))
+        (client.as_ref() != key.caller)
+            .then(|| Box::new(Alias::new(&self.cache.handovers, key, client, timeout)))
     }
 
     /// Waits until a keyed call may run, unless it has a record. Returns its permit, or the refusal for which it must not run.
@@ -155,12 +156,12 @@ impl RequestDispatcher {
         let (wait, turn) = (context.head().queue.wait, turn_of(context));
         let now = || Instant::now().into_std();
         let has_answer = |reads_store: bool| async move {
-            self.cache.has_answer_in_memory(now(), key, turn)
-                || reads_store && self.cache.may_be_in_store(key).await
+            self.cache.handovers.has_answer_in_memory(now(), key, turn)
+                || reads_store && self.cache.records.may_be_in_store(key).await
         };
 
         // A call that does not wait here finds a shared record at the next server.
-        let reads_store = !self.cache.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
+        let reads_store = !self.cache.records.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
         if context.is_replay_only() || has_answer(reads_store).await {
             return Ok((None, None));
         }
@@ -168,7 +169,7 @@ impl RequestDispatcher {
         // A repeat can overtake this call. Its record must be found before it expires.
         let answered = async {
             loop {
-                tokio::time::sleep(self.cache.recheck_interval()).await;
+                tokio::time::sleep(self.cache.records.recheck_interval()).await;
                 if has_answer(true).await {
                     return;
                 }
@@ -203,10 +204,10 @@ impl RequestDispatcher {
         let now = Instant::now().into_std();
         let is_drained = context.is_replay_only()
             && context.retry().is_none()
-            && !self.cache.has_answer_in_memory(now, key, Some(turn));
-        let note = self.cache.blocking_note(now, key, turn).map(Status::from);
+            && !self.cache.handovers.has_answer_in_memory(now, key, Some(turn));
+        let note = self.cache.handovers.blocking_note(now, key, turn).map(Status::from);
         match note.or_else(|| is_drained.then(draining_error)) {
-            Some(refusal) if !self.cache.may_be_in_store(key).await => Err(refusal),
+            Some(refusal) if !self.cache.records.may_be_in_store(key).await => Err(refusal),
             _ => Ok(()),
         }
     }
@@ -234,7 +235,7 @@ impl RequestDispatcher {
         let is_unverified = is_rejected && context.request_id_owner().is_none();
         let worker = context.identity().filter(|_| context.is_lookup_only());
         let query = HandoverQuery { key, turn, target, is_note_optional, is_unverified, worker, timeout };
-        let note = self.cache.handle_query(Instant::now().into_std(), query);
+        let note = self.cache.handovers.handle_query(Instant::now().into_std(), query);
         Ok(Box::pin(async move { Err(note.await?.into()) }))
     }
 
@@ -250,17 +251,17 @@ impl RequestDispatcher {
         }
 
         let timeout = head.timeout.unwrap_or(Duration::MAX).min(Handover::UNVERIFIED_TIMEOUT_MAX);
-        self.cache.handle_missed(Instant::now().into_std(), Some(timeout));
+        self.cache.handovers.handle_missed(Instant::now().into_std(), Some(timeout));
         Err(HandoverNote { was_missed: true, ..HandoverNote::default() }.into())
     }
 
     /// Counts this server as missed if its node was absent. The calls that have waited in its connections or in its queue
     /// meanwhile would otherwise run before the report of any client.
     fn check_absence(&self) {
-        let Some(node) = self.node.as_ref().filter(|_| !self.cache.is_shared()) else { return };
+        let Some(node) = self.node.as_ref().filter(|_| !self.cache.records.is_shared()) else { return };
 
         if let Some(age) = node.time_since_absence() {
-            self.cache.handle_absence(Instant::now().into_std(), age);
+            self.cache.handovers.handle_absence(Instant::now().into_std(), age);
         }
     }
 
@@ -349,7 +350,11 @@ async fn execute(
     steps: Option<Box<Steps>>,
 ) -> Result<Response, Status> {
     let mut execution = Execution::new(&route, request);
-    execution.request.context.set_running_request(lease.running_request(steps));
+    let request = lease.running_request();
+    match steps {
+        Some(steps) => execution.request.context.set_running_request(RequestWithSteps { request, steps }),
+        None => execution.request.context.set_running_request(request),
+    }
     lease.start_renewal();
 
     let mut is_released = false;

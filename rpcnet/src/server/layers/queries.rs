@@ -59,7 +59,7 @@ impl LayerIdentities {
 
         // The notes of earlier replies can belong to the wrong caller.
         if count > method.count_max && std::mem::take(&mut method.is_used) {
-            cache.handle_missed(Instant::now().into_std(), context.head().timeout);
+            cache.handovers.handle_missed(Instant::now().into_std(), context.head().timeout);
         }
         method.count_max = method.count_max.max(count);
     }

@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of each published crate form no cycle, and neither do the files of `dispatch/`.
+//! Checks that the top-level modules of each published crate form no cycle, and neither do the files of `dispatch/` and `idempotency/`.
 //!
 //! A module uses another one if it contains a path that leads there through `crate` or `super`: in an import, in code or in a
 //! macro, directly or through a re-export of the crate root. Comments and code under `#[cfg(test)]` do not count.
@@ -41,6 +41,28 @@ fn the_files_of_dispatch_form_no_cycle() {
 
     let graph = Crate::read("rpcnet-cluster/src/lib.rs", &read).file_graph("dispatch");
     assert_no_violations("files that use each other", cycles_of(&graph));
+}
+
+#[test]
+fn the_files_of_idempotency_form_no_cycle_and_use_only_lower_floors() {
+    let repository = repository_root();
+    let read = |file: &str| fs::read_to_string(repository.join(file)).ok();
+
+    let graph = Crate::read("rpcnet/src/lib.rs", &read).file_graph("idempotency");
+    assert_no_violations("files that use each other", cycles_of(&graph));
+
+    let floors =
+        ["values", "interface", "backends", "request", "handover", "steps", "cache.rs", "store", "mod.rs"];
+    let floor = |file: &str| {
+        let part = file.strip_prefix("rpcnet/src/idempotency/")?.split('/').next()?;
+        Some(floors.iter().position(|floor| *floor == part).unwrap_or_else(|| panic!("{file} has no floor")))
+    };
+    let uses = graph.iter().flat_map(|(user, used)| used.keys().map(move |used| (user, used)));
+    let upwards = uses.filter(|(user, used)| floor(user).is_some() && floor(user) < floor(used));
+    assert_no_violations(
+        "uses of a higher floor",
+        Vec::from_iter(upwards.map(|(user, used)| format!("{user} -> {used}"))),
+    );
 }
 
 #[test]

@@ -4,9 +4,9 @@ use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
 const PURE_PATHS: &[&str] = &[
-    "rpcnet/src/idempotency/table/",
+    "rpcnet/src/idempotency/backends/table/",
     "rpcnet/src/client/resume/schedule.rs",
-    "rpcnet/src/idempotency/notes.rs",
+    "rpcnet/src/idempotency/handover/notes.rs",
     "rpcnet/src/server/admission/scheduler/",
     "rpcnet/src/server/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",

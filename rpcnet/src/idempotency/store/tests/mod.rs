@@ -22,10 +22,11 @@ use self::payments::{
     Caller, Case, Encoding, PaymentsClient, TOKEN, TestServer, call, calls, describe, order, recorded_result,
     request_id,
 };
-use super::{
-    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture, redis::tests::TestRedis,
+use super::{Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture};
+use crate::{
+    CacheLimits, Context, Reason, Server, WhenFull, idempotency::backends::redis::tests::TestRedis,
+    layer::AuthorizeLayer,
 };
-use crate::{CacheLimits, Context, Reason, Server, WhenFull, layer::AuthorizeLayer};
 
 fn read_fixture(release: &str, name: &str) -> Vec<u8> {
     std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(name)).unwrap()

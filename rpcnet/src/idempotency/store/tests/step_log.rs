@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::TestRedis;
 use crate::idempotency::{
     CacheLimits, IdempotencyCache,
-    step_log::{LoggedSteps, StepLog},
+    steps::log::{LoggedSteps, StepLog},
     store::{
         RecordStore, RedbStore, RedisSettings,
         conformance::{keyed_call, now},
@@ -16,7 +16,7 @@ use crate::idempotency::{
 
 async fn check_log(store: impl RecordStore) {
     let cache = IdempotencyCache::new(CacheLimits::default(), Some(Arc::new(store)), now());
-    let log = StepLog { cache: &cache, request: keyed_call(1, b"").key };
+    let log = StepLog { records: &cache.records, request: keyed_call(1, b"").key };
     for _ in 0..2 {
         assert!(log.load().await.unwrap().is_none());
     }

@@ -1,0 +1,224 @@
+//! The settings in the URL of a store. Errors and warnings contain no values, because a typing error can make the password one.
+
+use std::{str::FromStr, time::Duration};
+
+use crate::{
+    base::text::{has_months, unquote},
+    idempotency::values::{CacheLimits, WhenFull},
+};
+
+/// Leaves room for `rpcnet_` in a name of PostgreSQL.
+const NAMESPACE_BYTES_MAX: usize = 48;
+
+/// A URL from which a store takes its parameters. The rest belongs to the driver.
+pub struct StoreUrl<'a> {
+    base: &'a str,
+    /// The encoded parameters that were not taken.
+    parameters: Vec<&'a str>,
+    fragment: &'a str,
+    known_names: Vec<&'static str>,
+}
+
+impl<'a> StoreUrl<'a> {
+    /// Splits a URL, without the white space and quotes around it.
+    pub fn new(url: &'a str) -> Self {
+        let url = unquote(url);
+        let (base, query) = url.split_once('?').unwrap_or((url, ""));
+        let (query, fragment) = query.split_at(query.find('#').unwrap_or(query.len()));
+
+        let parameters = query.split('&').filter(|parameter| !parameter.is_empty()).collect();
+        Self { base, parameters, fragment, known_names: Vec::new() }
+    }
+
+    /// Returns the part before the parameters.
+    pub fn base(&self) -> &'a str {
+        self.base
+    }
+
+    /// Returns the last value of a parameter.
+    pub fn get(&self, name: &str) -> Option<String> {
+        self.parameters.iter().rev().find_map(|parameter| value_of(parameter, name))
+    }
+
+    /// Removes a parameter, and returns its last value.
+    pub fn take(&mut self, name: &'static str) -> Option<String> {
+        let value = self.get(name);
+        if self.parameters.iter().filter_map(|other| value_of(other, name)).any(|other| Some(other) != value)
+        {
+            warn(name, "has several values, and only the last one counts: remove the others");
+        }
+
+        self.known_names.push(name);
+        self.parameters.retain(|parameter| value_of(parameter, name).is_none());
+        value
+    }
+
+    /// Sets a duration. A number without a unit counts as seconds, as in the URLs of other clients.
+    pub fn set_duration(&mut self, name: &'static str, setting: &mut Duration) -> Result<(), String> {
+        self.set(name, setting, "a duration, such as `500ms`, `3s` or `1h`", parse_duration)
+    }
+
+    /// Sets a number.
+    pub fn set_number<T: FromStr>(&mut self, name: &'static str, setting: &mut T) -> Result<(), String> {
+        self.set(name, setting, "a whole number in the range of the setting", |text| text.parse().ok())
+    }
+
+    /// Sets one of two values by its name.
+    pub fn set_choice<T: Copy>(
+        &mut self,
+        name: &'static str,
+        setting: &mut T,
+        choices: [(&str, T); 2],
+    ) -> Result<(), String> {
+        let expected = format!("`{}` or `{}`", choices[0].0, choices[1].0);
+        let parse = |text: &str| Some(choices.iter().find(|(word, _)| text.eq_ignore_ascii_case(word))?.1);
+        self.set(name, setting, &expected, parse)
+    }
+
+    /// Sets each limit that the URL names.
+    pub fn set_limits(&mut self, limits: &mut CacheLimits) -> Result<(), String> {
+        // Elsewhere, 0 often means "no limit". Here it would keep no record.
+        let positive = |text: &str| parse_duration(text).filter(|window| !window.is_zero());
+        self.set("window", &mut limits.window, "a duration above 0, such as `5min` or `1h`", positive)?;
+
+        self.set_number("entries_max", &mut limits.entries_max)?;
+        self.set_number("bytes_max", &mut limits.bytes_max)?;
+        self.set_number("response_bytes_max", &mut limits.response_bytes_max)?;
+        self.set_number("caller_percent", &mut limits.caller_percent)?;
+
+        let choices = [("strict", WhenFull::Strict), ("best_effort", WhenFull::BestEffort)];
+        self.set_choice("when_full", &mut limits.when_full, choices)
+    }
+
+    /// Returns the URL with the parameters that were not taken, and with another part before them.
+    pub fn with_base(&self, base: &str) -> String {
+        let separator = if self.parameters.is_empty() { "" } else { "?" };
+        format!("{base}{separator}{}{}", self.parameters.join("&"), self.fragment)
+    }
+
+    /// Logs each remaining parameter that the driver does not read. Call it only for a valid URL: in another one, a name can be
+    /// a part of the password.
+    pub fn warn_about_unknown_parameters(&self, is_read_by_driver: impl Fn(&str) -> bool) {
+        // Only known names are logged, because text without `=` can be a part of the password.
+        let malformed = Vec::from_iter(self.parameters.iter().filter(|parameter| !parameter.contains('=')));
+        let misplaced = self.known_names.iter().find(|name| {
+            malformed.iter().any(|text| text.starts_with(**name))
+                || [self.base, self.fragment].iter().any(|text| text.contains(&format!("{name}=")))
+        });
+        if misplaced.is_some() || !malformed.is_empty() {
+            warn(
+                misplaced.unwrap_or(&"unknown"),
+                "is ignored: write the parameters as `?name=value&name=value`",
+            );
+        }
+
+        let names = self.parameters.iter().filter_map(|parameter| Some(parameter.split_once('=')?.0));
+
+        for parameter in names.filter(|name| !is_read_by_driver(name)) {
+            tracing::warn!(
+                parameter,
+                settings = ?self.known_names,
+                "the URL of the store has an unknown parameter, which is ignored: correct or remove it"
+            );
+        }
+    }
+
+    fn set<T>(
+        &mut self,
+        name: &'static str,
+        setting: &mut T,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<(), String> {
+        if let Some(text) = self.take(name) {
+            let invalid = || format!("the parameter `{name}` of the URL is invalid: set it to {expected}");
+            *setting = parse(text.trim()).ok_or_else(invalid)?;
+
+            if has_months(&text) {
+                warn(name, "has the unit `M`, which means months: write `min` for minutes, or else `months`");
+            } else if parse_duration(text.trim()) == Some(Duration::ZERO) && name != "replicas" {
+                warn(
+                    name,
+                    "is 0, which does not mean \"no limit\", so keyed calls or their repeats can fail: raise it",
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+fn warn(parameter: &str, problem: &str) {
+    tracing::warn!(parameter, "a parameter in the URL of the store {problem}");
+}
+
+fn parse_duration(text: &str) -> Option<Duration> {
+    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    seconds.or_else(|| humantime::parse_duration(text).ok())
+}
+
+fn value_of(parameter: &str, name: &str) -> Option<String> {
+    let (found, value) = form_urlencoded::parse(parameter.as_bytes()).next()?;
+    (found == name).then(|| value.into_owned())
+}
+
+/// Returns the name of a namespace in the database: a schema of PostgreSQL, or a hash tag of Redis. It needs no escaping.
+pub fn namespace_name(namespace: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+
+    if (1..=NAMESPACE_BYTES_MAX).contains(&namespace.len()) && namespace.bytes().all(is_allowed) {
+        Ok(format!("rpcnet_{namespace}"))
+    } else {
+        Err(format!(
+            "the `namespace` is invalid: use 1 to {NAMESPACE_BYTES_MAX} of the characters a-z, 0-9 and _"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn takes_the_limits_and_leaves_the_rest_as_it_was_written() {
+        let mut url = StoreUrl::new(
+            " x://h?pass=a%26b&window=1&window=1h%2030m&entries_max=1&bytes_max=2&response_bytes_max=3&caller_percent=4\
+             &when_full=best_effort#insecure\n",
+        );
+        let mut limits = CacheLimits::default();
+        url.set_limits(&mut limits).unwrap();
+
+        let expected = CacheLimits {
+            window: Duration::from_secs(5_400),
+            entries_max: 1,
+            bytes_max: 2,
+            response_bytes_max: 3,
+            caller_percent: 4,
+            when_full: WhenFull::BestEffort,
+        };
+        assert_eq!(limits, expected);
+        assert_eq!(url.with_base(url.base()), "x://h?pass=a%26b#insecure");
+    }
+
+    #[test]
+    fn an_invalid_value_is_rejected_with_the_name_of_its_parameter_only() {
+        for parameter in
+            ["window=secret", "window=-1", "window=0", "window", "caller_percent=256", "when_full=secret"]
+        {
+            let error = StoreUrl::new(&format!("x://h?{parameter}"))
+                .set_limits(&mut CacheLimits::default())
+                .unwrap_err();
+            assert!(
+                error.contains(parameter.split('=').next().unwrap()) && !error.contains("secret"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_namespace_needs_no_escaping() {
+        assert_eq!(namespace_name("shop_2").unwrap(), "rpcnet_shop_2");
+        for invalid in ["", "Shop", "a b", "a;b", "a}b", &"x".repeat(49)] {
+            assert!(namespace_name(invalid).is_err(), "{invalid}");
+        }
+    }
+}

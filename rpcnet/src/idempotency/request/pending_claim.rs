@@ -1,0 +1,136 @@
+//! Keyed calls whose records are in an external store: the first call looks up the store, and repeats in this process
+//! wait for it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{
+    call::{MovedRequest, SharedResult},
+    compat::{self, LegacyLookup},
+    lease::ExecutionLease,
+    statuses,
+};
+use crate::{
+    base::Executed,
+    descriptor::MethodLayout,
+    idempotency::{
+        interface::{Claim, ClaimResult},
+        values::RequestKey,
+    },
+    transport::Identity,
+};
+
+/// The pause between two looks at a lease that has expired during a stall of the store.
+const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A request that is not running in this process and must be looked up in the store. Repeats that arrive meanwhile wait
+/// for its result.
+#[derive(Debug)]
+pub(crate) struct PendingClaim {
+    lease: ExecutionLease,
+    claim: Claim,
+    legacy: Option<LegacyLookup>,
+    moved: Option<MovedRequest>,
+    /// The setting of the method.
+    may_rerun: bool,
+}
+
+impl PendingClaim {
+    pub(super) fn new(
+        lease: ExecutionLease,
+        claim: Claim,
+        moved: Option<MovedRequest>,
+        may_rerun: bool,
+    ) -> Self {
+        Self { lease, claim, legacy: None, moved, may_rerun }
+    }
+
+    /// Extends the look-up to the records of release `2b7d8f3`. `message` contains the arguments of the call.
+    pub(crate) fn include_legacy_records(
+        &mut self,
+        key: RequestKey<'_>,
+        connection_identity: Option<&Identity>,
+        method: &'static MethodLayout,
+        message: &Bytes,
+    ) {
+        if self.lease.records.store.as_ref().is_some_and(|store| !store.may_have_legacy_records()) {
+            return;
+        }
+
+        self.claim.former_records =
+            compat::former_records(self.claim.secret, key, method, connection_identity);
+
+        let has_same_identity = key.caller == connection_identity;
+        self.legacy = Some(LegacyLookup { method, message: message.clone(), has_same_identity });
+    }
+
+    /// Claims the request in the store. Returns the right to run it, or else the result of the call.
+    ///
+    /// If the request is running in another process, polls until it has ended there or its lease has expired.
+    #[cfg(any(test, feature = "conformance"))]
+    pub(crate) async fn resolve(self) -> Result<ExecutionLease, SharedResult> {
+        self.resolve_with(|| {}).await
+    }
+
+    /// Like `resolve`, and calls `before_wait` each time that the request is running in another process.
+    pub(crate) async fn resolve_with(
+        self,
+        mut before_wait: impl FnMut(),
+    ) -> Result<ExecutionLease, SharedResult> {
+        let Self { lease, mut claim, legacy, mut moved, may_rerun } = self;
+        let mut expired_at = None;
+        claim.defers_takeover = lease.records.is_shared();
+
+        loop {
+            let store = lease.records.store.as_deref().expect("a pending claim has a store");
+            let health = &lease.records.store_health;
+
+            let started_at = tokio::time::Instant::now();
+            let result = match &legacy {
+                Some(legacy) => legacy.claim(store, &mut claim).await,
+                None => store.claim(&claim).await,
+            };
+            health.record_duration(store, started_at);
+
+            match result {
+                Ok(ClaimResult::InFlight { retry_after }) => {
+                    (expired_at, claim.defers_takeover) = (None, lease.records.is_shared());
+                    before_wait();
+                    lease.wait_for_holder(&mut claim, retry_after).await;
+                }
+                Ok(ClaimResult::OutcomeUnknown) if claim.defers_takeover => {
+                    let found_at = *expired_at.get_or_insert_with(tokio::time::Instant::now);
+                    if health.may_have_delayed_renewals(store, found_at) {
+                        before_wait();
+                        lease.wait_for_holder(&mut claim, RENEWAL_POLL_INTERVAL).await;
+                    } else {
+                        claim.defers_takeover = false;
+                    }
+                }
+                Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
+                // The request has started here, and has not ended, so also a moved request or a step runs again.
+                Ok(ClaimResult::OutcomeUnknown) if may_rerun && !claim.rerun_on_unknown => {
+                    claim.rerun_on_unknown = true;
+                }
+                Ok(ClaimResult::MaybeForgotten)
+                    if let Some(note) = moved.take().and_then(|moved| moved.note) =>
+                {
+                    // The waiting calls can have another turn.
+                    drop(lease.finish_without_running(Err(statuses::original_rejected())));
+                    return Err(Err(note.into()));
+                }
+                Ok(found) => {
+                    let result = statuses::without_running(found, lease.request_id, None);
+                    return Err(lease.finish_without_running(result));
+                }
+                Err(error) => {
+                    let may_have_run = claim.first_attempt_age().is_some();
+                    let executed = if may_have_run { Executed::Unknown } else { Executed::No };
+                    let status = lease.records.handle_store_error(&error, executed);
+                    return Err(lease.finish_without_running(Err(status)));
+                }
+            }
+        }
+    }
+}

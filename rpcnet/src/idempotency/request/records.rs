@@ -1,0 +1,321 @@
+//! The records of a server's keyed calls, and the callers that wait for running requests.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use uuid::Uuid;
+
+use super::{
+    call::{AttachedResult, KeyedCall},
+    statuses,
+    store_health::HealthTracker,
+};
+use crate::{
+    base::{Executed, Status, log_limit::warning_due},
+    call::RetryHistory,
+    idempotency::{
+        backends::table::{KeyedLookup, RecordTable},
+        interface::{Claim, ClaimResult, RecordStore},
+        values::{
+            CacheLimits, Fingerprints, HashSecret, KeyedCallStats, RecordId, RequestKey, RequestOutcome,
+            StoreError,
+        },
+    },
+};
+
+/// The maximum time before its deadline at which a call stops waiting for a lease. The error must reach the client in time.
+const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(250);
+
+/// Whether other nodes of a cluster send calls to this process.
+static IS_CLUSTER_WORKER: AtomicBool = AtomicBool::new(false);
+
+/// Notifies the servers of this process that other nodes of a cluster send calls to them.
+pub fn announce_cluster_worker() {
+    IS_CLUSTER_WORKER.store(true, Ordering::Relaxed);
+}
+
+/// The records of a server's keyed calls, in memory or in a store.
+#[derive(Debug)]
+pub(crate) struct Records {
+    /// One lock, because the limits, the shares of the callers and the order of removal apply to all records together. The default
+    /// limits permit a few thousand calls per second, so it is rarely held.
+    pub(super) state: Mutex<RecordsState>,
+    /// The external store, if one is configured. The table in memory is then unused.
+    pub(crate) store: Option<Arc<dyn RecordStore>>,
+    pub(super) store_health: HealthTracker,
+    /// Notified when a repeated call stops waiting for a running request.
+    pub(super) attached_call_ended: Arc<Notify>,
+    /// The key for the records in memory.
+    secret: HashSecret,
+    pub(crate) limits: CacheLimits,
+    pub(crate) started_at: Instant,
+    has_warned: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(super) struct RecordsState {
+    pub(super) table: RecordTable,
+    /// The requests that are running in this process and have their record in the store.
+    pub(super) running_with_store: HashMap<RecordId, Fingerprints>,
+    /// The requests of `running_with_store` that wait for the lease of another process.
+    pub(super) waiting_for_lease: HashSet<RecordId>,
+    /// The callers that wait for a running request. It is mostly empty, and a hash map would still hash each id under the lock.
+    waiters: BTreeMap<RecordId, Vec<oneshot::Sender<AttachedResult>>>,
+}
+
+impl Records {
+    pub(crate) fn new(limits: CacheLimits, store: Option<Arc<dyn RecordStore>>, now: Instant) -> Arc<Self> {
+        let state = RecordsState {
+            table: RecordTable::new(limits, now),
+            running_with_store: HashMap::new(),
+            waiting_for_lease: HashSet::new(),
+            waiters: BTreeMap::new(),
+        };
+        let (state, attached_call_ended) = (Mutex::new(state), Arc::default());
+        Arc::new(Self {
+            state,
+            store,
+            store_health: HealthTracker::default(),
+            attached_call_ended,
+            secret: HashSecret::random(),
+            limits,
+            started_at: now,
+            has_warned: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns whether the records are in a store, where other processes can read them.
+    pub(crate) fn has_store(&self) -> bool {
+        self.store.is_some()
+    }
+
+    /// Returns whether other running processes can answer retries. Only a store for several processes renews claims.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.renew_interval().is_some())
+    }
+
+    /// Checks the health of the store while the future is polled.
+    pub(crate) async fn monitor_store(&self) -> std::convert::Infallible {
+        match &self.store {
+            Some(store) => self.store_health.check_periodically(store).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(crate) fn secret(&self) -> HashSecret {
+        self.store.as_ref().map_or(self.secret, |store| HashSecret::from_store(store.secret()))
+    }
+
+    /// Logs a warning, once per server, if a worker of a cluster keeps the records of keyed calls in memory.
+    pub(crate) fn warn_if_not_shared(&self, method: &str) {
+        if self.store.is_none()
+            && IS_CLUSTER_WORKER.load(Ordering::Relaxed)
+            && !self.has_warned.load(Ordering::Relaxed)
+            && !self.has_warned.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                method,
+                "this worker records keyed calls only in memory: if another client repeats a request id after this worker has \
+                 stopped, the call can run twice; use a store that all workers share (`ServerBuilder::store`)"
+            );
+        }
+    }
+
+    /// Returns the id of the records. Servers that share a store have the same id, also after a restart.
+    pub(crate) fn records_id(&self) -> Uuid {
+        self.secret().records_id()
+    }
+
+    pub(crate) fn stats(&self, now: Instant) -> KeyedCallStats {
+        let state = self.state.lock();
+        let table = &state.table;
+        let effective_window = table.effective_window(now);
+        KeyedCallStats { entries: table.len(), response_bytes: table.response_bytes(), effective_window }
+    }
+
+    pub(crate) fn keyed_lookup(&self, call: &KeyedCall<'_>) -> KeyedLookup {
+        // An attempt that may have run in another process has no record here. It counts as older than this process, so
+        // that the retry is rejected.
+        let first_attempt_at =
+            call.retry.map(|RetryHistory { first_attempt_at, may_have_run_elsewhere, .. }| {
+                if may_have_run_elsewhere { self.started_at.min(first_attempt_at) } else { first_attempt_at }
+            });
+        KeyedLookup {
+            record: self.secret.record_id(call.key),
+            caller: self.secret.caller_id(call.key.caller),
+            fingerprints: self.secret.fingerprints(call.arguments, call.canonical_arguments),
+            first_attempt_at,
+            rerun_on_unknown: call.reruns_without_record(),
+        }
+    }
+
+    pub(crate) fn store_claim(&self, now: Instant, call: &KeyedCall<'_>) -> Claim {
+        let secret = self.secret();
+        let fingerprints = secret.fingerprints(call.arguments, call.canonical_arguments);
+        Claim {
+            secret,
+            record: secret.record_id(call.key),
+            caller: secret.caller_id(call.key.caller),
+            fingerprint: fingerprints.message,
+            value_fingerprint: fingerprints.value,
+            former_records: Vec::new(),
+            former_fingerprint: None,
+            received_at: now.into(),
+            age_at_arrival: call.retry.map(|retry| match retry.is_older_than_clock {
+                true => Duration::MAX,
+                false => now.saturating_duration_since(retry.first_attempt_at),
+            }),
+            may_have_run_elsewhere: call.retry.is_some_and(|retry| retry.may_have_run_elsewhere),
+            rerun_on_unknown: call.reruns_without_record(),
+            defers_takeover: false,
+        }
+    }
+
+    /// Returns a future that completes shortly before `deadline` if the call then waits for the lease of another process. Its
+    /// status names the cause, which the client's own timeout cannot.
+    pub(crate) fn lease_timeout(
+        self: &Arc<Self>,
+        key: RequestKey<'_>,
+        deadline: Instant,
+    ) -> impl Future<Output = Status> + Send + use<> {
+        let (record, id) = (self.secret().record_id(key), key.request_id);
+        let margin = (deadline.saturating_duration_since(now()) / 10).min(DEADLINE_MARGIN_MAX);
+        let records = Arc::downgrade(self);
+
+        async move {
+            tokio::time::sleep_until((deadline - margin).into()).await;
+
+            if !records
+                .upgrade()
+                .is_some_and(|records| records.state.lock().waiting_for_lease.contains(&record))
+            {
+                std::future::pending::<()>().await;
+            }
+            statuses::lease_timeout(id)
+        }
+    }
+
+    /// Logs and counts an error of the store that rejects a call, and returns the status for that call.
+    pub(super) fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
+        if let Some(suppressed) = warning_due("failed look-up", "") {
+            tracing::warn!(%error, suppressed, "keyed call rejected: cannot look up its record");
+        }
+        self.store_health.record_write(&Err(error.clone()));
+
+        statuses::records_unavailable(error, executed, self.is_shared())
+    }
+
+    pub(crate) fn side_claim(&self, key: RequestKey<'_>, arguments: &[u8]) -> Claim {
+        let call = KeyedCall {
+            key,
+            arguments,
+            canonical_arguments: None,
+            retry: None,
+            rerun_on_unknown: false,
+            turn: None,
+        };
+        self.store_claim(now(), &call)
+    }
+
+    /// Returns the state of a record, or `None` if it is missing. The claim is that of a retry that is older than all records.
+    pub(crate) async fn read_record(&self, claim: Claim) -> Result<Option<ClaimResult>, Status> {
+        let age_at_arrival = Some(std::time::Duration::MAX);
+        let probe = Claim { age_at_arrival, may_have_run_elsewhere: true, rerun_on_unknown: false, ..claim };
+
+        // A store that keeps its records forever has no reason to reject an old retry.
+        let found = self.write_record(&probe, &RequestOutcome::NotExecuted).await?;
+        Ok(found.filter(|found| *found != ClaimResult::MaybeForgotten))
+    }
+
+    /// Claims a record, and ends it at once. Returns the reply of a store that does not grant the claim.
+    pub(crate) async fn write_record(
+        &self,
+        claim: &Claim,
+        outcome: &RequestOutcome,
+    ) -> Result<Option<ClaimResult>, Status> {
+        let Some(store) = &self.store else { return Ok(None) };
+
+        let found = match store.claim(claim).await {
+            Ok(ClaimResult::Run { fence, .. }) => {
+                store.finish(claim.record, fence, outcome).await.map(|()| None)
+            }
+            found => found.map(Some),
+        };
+        found.map_err(|error| {
+            self.store_health.report_error(&error);
+            statuses::records_unavailable(&error, Executed::No, self.is_shared())
+        })
+    }
+
+    /// Returns how often a waiting call looks for its record.
+    pub(crate) fn recheck_interval(&self) -> Duration {
+        (self.limits.window / 2).clamp(Duration::from_millis(100), Duration::from_secs(5))
+    }
+
+    /// Reads the store without claiming the request. Returns true if that fails, so that the claim reports the error.
+    pub(crate) async fn may_be_in_store(&self, key: RequestKey<'_>) -> bool {
+        self.has_store() && !matches!(self.read_record(self.side_claim(key, &[])).await, Ok(None))
+    }
+
+    /// Returns whether this process has the request in memory.
+    pub(crate) fn has_record(&self, record: RecordId) -> bool {
+        self.state.lock().has_record(record)
+    }
+
+    /// Records how a request ended, and sends the result to the callers that wait for it.
+    pub(super) fn finish_record(
+        &self,
+        now: Instant,
+        record: RecordId,
+        outcome: RequestOutcome,
+        result: &AttachedResult,
+    ) {
+        let mut state = self.state.lock();
+        if self.store.is_some() {
+            state.running_with_store.remove(&record);
+            state.waiting_for_lease.remove(&record);
+        } else {
+            state.table.finish(now, record, outcome);
+        }
+        let waiters = state.waiters.remove(&record).unwrap_or_default();
+        drop(state);
+        for waiter in waiters {
+            // Sending fails if the caller has disconnected.
+            let _ = waiter.send(result.clone());
+        }
+    }
+}
+
+impl RecordsState {
+    pub(super) fn has_record(&self, record: RecordId) -> bool {
+        self.table.contains(record) || self.running_with_store.contains_key(&record)
+    }
+
+    pub(super) fn has_waiters(&self, record: RecordId) -> bool {
+        self.waiters.get(&record).is_some_and(|waiters| waiters.iter().any(|waiter| !waiter.is_closed()))
+    }
+
+    pub(super) fn add_waiter(&mut self, record: RecordId) -> oneshot::Receiver<AttachedResult> {
+        let waiters = self.waiters.entry(record).or_default();
+        // Removes callers that have disconnected, so that a client that retries forever does not accumulate waiters.
+        // Doing so only when the length is a power of two keeps the average cost constant.
+        if waiters.len().is_power_of_two() {
+            waiters.retain(|waiter| !waiter.is_closed());
+        }
+        let (sender, receiver) = oneshot::channel();
+        waiters.push(sender);
+        receiver
+    }
+}
+
+pub(crate) fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}

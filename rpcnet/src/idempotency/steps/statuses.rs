@@ -1,0 +1,36 @@
+//! The errors of requests whose steps have not completed.
+
+use crate::base::{Code, Executed, Reason, Status, log_limit::warning_due};
+
+/// The error for a request with steps that a retry continues.
+pub(super) fn request_incomplete(problem: &str) -> Status {
+    let message = format!("{problem}, so the request is incomplete; retry with the same request id");
+    Status::new(Reason::StepIncomplete, Executed::Unknown, message)
+}
+
+/// The error for a step that a retry alone does not repair.
+pub(super) fn step_failed(name: &str, problem: &str) -> Status {
+    let message =
+        format!("step {name:?} {problem}; the request may have run in part: do not send a new request id");
+    Status::with_code(Code::FailedPrecondition, Reason::StepIncomplete, Executed::Unknown, message)
+}
+
+/// The error for the caller of a method whose step has failed. It lacks the text of `cause`, which names inner methods and workers.
+pub(super) fn step_incomplete(name: &str, cause: &Status) -> Status {
+    let problem = match (cause.reason(), cause.code()) {
+        (Reason::RequestIdReused, _) => "has other arguments than in an earlier run, and was not run again",
+        (Reason::DedupWindowExceeded | Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
+        (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
+        (_, Code::FailedPrecondition | Code::InvalidArgument) => "was refused; see the log of the worker",
+        // Its worker may only be paused.
+        (Reason::OutcomeUnknown, _) => {
+            let advice = "if this lasts, check its data, or let its method run again";
+            return request_incomplete(&format!("step {name:?} was interrupted ({advice})"));
+        }
+        (_, code) => return request_incomplete(&format!("step {name:?} has no response ({code})")),
+    };
+    if let Some(suppressed) = warning_due("failed step", problem) {
+        tracing::error!(step = ?name, cause = ?cause.message(), suppressed, "a step has failed, and a retry alone does not help");
+    }
+    step_failed(name, problem)
+}

@@ -1,0 +1,20 @@
+//! The values that all other parts share: ids, outcomes, limits and errors.
+
+mod error;
+mod key;
+mod limits;
+mod outcome;
+mod stats;
+
+#[cfg(any(feature = "redb", feature = "redis"))]
+pub(super) use self::error::unknown_version_cause;
+pub(crate) use self::key::{
+    Fingerprints, HashSecret, RequestKey, http_record_owner, share_owner, step_record_owner,
+};
+pub use self::{
+    error::StoreError,
+    key::{CallerId, Fingerprint, RecordId},
+    limits::{CacheLimits, WhenFull},
+    outcome::{RequestOutcome, StoredResponse},
+    stats::KeyedCallStats,
+};
