@@ -3,6 +3,7 @@
 mod commit;
 mod database;
 mod history;
+mod journal;
 mod lost_claims;
 mod records;
 mod renewals;
@@ -18,8 +19,8 @@ use rpcnet::{
     Context,
     private::StoreUrl,
     store::{
-        Claim, ClaimResult, ClaimedRecord, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture,
-        StoredResponse,
+        Claim, ClaimResult, ClaimedRecord, RecordId, RecordState, RecordStore, RequestOutcome, StoreError,
+        StoreFuture, StoredResponse,
     },
 };
 use serde::Serialize;
@@ -233,6 +234,26 @@ impl RecordStore for PostgresStore {
         outcome: &'a RequestOutcome,
     ) -> StoreFuture<'a, ()> {
         Box::pin(self.records.finish(record, fence, outcome))
+    }
+
+    fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
+        Box::pin(self.records.read(claim))
+    }
+
+    fn append_to_journal<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        index: u16,
+        entry: &'a [u8],
+    ) -> StoreFuture<'a, bool> {
+        Box::pin(async move {
+            journal::append(&self.records.database, record, fence, index, entry).await.map(|()| true)
+        })
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        Box::pin(async move { Ok(journal::read(&self.records.database, record).await?) })
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {

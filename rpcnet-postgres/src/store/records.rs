@@ -1,12 +1,13 @@
-//! The operations on the records. Each calls one function of `v1.sql`.
+//! The operations on the records. Each one that writes calls a function of `v1.sql`.
 
 use std::time::Duration;
 
-use rpcnet::store::{Claim, ClaimResult, RecordId, RequestOutcome, StoreError, StoredResponse};
+use rpcnet::store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse};
 use sqlx::{AssertSqlSafe, Connection, Executor, Row, postgres::PgRow};
 
 use super::{
-    PostgresSettings, database::Database, history::Timeline, lost_claims::LostClaims, renewals::Renewals,
+    PostgresSettings, database::Database, history::Timeline, journal, lost_claims::LostClaims,
+    renewals::Renewals,
 };
 use crate::{
     connections::{Connections, Target, check_writable},
@@ -129,6 +130,35 @@ impl Records {
         Ok(ClaimResult::MaybeForgotten)
     }
 
+    pub(super) async fn read(&self, claim: &Claim) -> Result<RecordState, StoreError> {
+        let schema = &self.database.schema;
+        let statement = format!(
+            "SELECT CASE WHEN s.secret <> {} THEN 'other_store' WHEN r.id IS NULL THEN 'missing' \
+             WHEN r.fingerprint <> {} AND r.value_fingerprint <> {} THEN 'other_arguments' \
+             WHEN r.state = 'running' AND {schema}.end_of(r) <= clock_timestamp() THEN 'unknown' ELSE r.state END, r.response \
+             FROM {schema}.record_store s LEFT JOIN {schema}.records r ON r.id = {} WHERE s.id",
+            uuid(self.secret),
+            uuid(claim.fingerprint.to_bits()),
+            uuid(claim.value_fingerprint.to_bits()),
+            uuid(claim.record.to_bits()),
+        );
+
+        let row = self.database.run(&statement).await?;
+        let response: Option<Vec<u8>> = row.try_get(1).map_err(DatabaseError::from)?;
+        match (row.try_get(0).map_err(DatabaseError::from)?, response) {
+            ("missing", _) => Ok(RecordState::Missing),
+            ("other_arguments", _) => Ok(RecordState::OtherArguments),
+            ("running", _) => Ok(RecordState::Running),
+            ("unknown", _) => Ok(RecordState::OutcomeUnknown),
+            ("responded", None) => Ok(RecordState::ResponseDiscarded),
+            ("responded", Some(bytes)) => StoredResponse::from_bytes(&bytes)
+                .map(RecordState::Responded)
+                .ok_or(StoreError::UnknownFormat),
+            ("other_store", _) => Err(other_store_error().into()),
+            _ => Err(StoreError::UnknownFormat),
+        }
+    }
+
     pub(super) async fn finish(
         &self,
         record: RecordId,
@@ -200,7 +230,7 @@ impl Records {
 
         let row = self.database.run(&statements).await?;
         if row.try_get::<Option<bool>, _>(1)? != Some(true) {
-            return Err(DatabaseError::Rejected { code: "RN001".to_owned() });
+            return Err(other_store_error());
         }
 
         match (&self.timeline, row.try_get(2)?) {
@@ -215,7 +245,8 @@ impl Records {
             self.lost_claims.release(&self.database, None).await?;
 
             let row = self.database.call(&format!("expire({EXPIRY_BATCH})")).await?;
-            if row.try_get::<i32, _>(0)? < EXPIRY_BATCH {
+            let has_due_entries = journal::clean_up(&self.database).await?;
+            if row.try_get::<i32, _>(0)? < EXPIRY_BATCH && !has_due_entries {
                 return Ok(());
             }
         }
@@ -226,6 +257,11 @@ impl Records {
         timeline
             .map_or_else(|| "false".to_owned(), |timeline| timeline.has_changed_sql(&self.database.schema))
     }
+}
+
+/// Returns the error that `claim` raises if the store was created anew.
+fn other_store_error() -> DatabaseError {
+    DatabaseError::Rejected { code: "RN001".to_owned() }
 }
 
 /// Returns the result, and the time span for which the records are complete.

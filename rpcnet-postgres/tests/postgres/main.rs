@@ -14,6 +14,7 @@ mod maintenance;
 mod other_driver;
 mod outages;
 mod proxy;
+mod queues;
 mod records;
 mod releases;
 

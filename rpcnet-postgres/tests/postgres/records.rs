@@ -2,7 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{CallOptions, Reason, prelude::Uuid, store::conformance::check_store};
+use rpcnet::{
+    CallOptions, Reason,
+    prelude::Uuid,
+    store::{ClaimedRecord, RecordStore, conformance::check_store},
+};
 use rpcnet_postgres::{PostgresStore, sqlx::Executor, test_server::TestPostgres};
 
 use crate::bank::*;
@@ -135,5 +139,33 @@ async fn a_claim_is_durable_unless_both_the_settings_and_the_method_allow_otherw
         _ = fast.repeat_cheque(2) => panic!("the claim of a method without `rerun` did not wait"),
         _ = default.client.pay(Uuid::from_u128(3), 5) => panic!("the claim with the default settings did not wait"),
         () = wait_until(&postgres, "count(*) = 2 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") => {}
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_journal_disturbs_no_open_transaction_and_is_removed_only_after_its_request() {
+    let postgres = start_postgres();
+    let mut server = TestServer::start(&postgres.url()).await;
+    let end_window = || {
+        postgres.sql("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; UPDATE rpcnet.records SET check_at = now() WHERE state = 'journal'")
+    };
+
+    for (row, level) in (1..).zip(ISOLATION_LEVELS) {
+        let call = server.start_payment(row as u128).await;
+        let transaction = server.insert(level, row).await;
+        let claimed = ClaimedRecord::from_context(&call.ctx, &server.store).unwrap();
+        assert!(server.store.append_to_journal(claimed.record, claimed.fence, 0, b"paid").await.unwrap());
+
+        end_window();
+        wait_until(
+            &postgres,
+            "check_at > now() AND isfinite(check_at) FROM rpcnet.records WHERE state = 'journal'",
+        )
+        .await;
+        assert_eq!(call.commit(&server.store, transaction, Ok(row)).await.unwrap(), row);
+
+        end_window();
+        wait_until(&postgres, "count(*) = 0 FROM rpcnet.records WHERE state = 'journal'").await;
     }
 }

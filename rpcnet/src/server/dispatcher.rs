@@ -281,7 +281,7 @@ impl RequestDispatcher {
         if let Some(permit) = &mut request.permits.server {
             permit.let_others_arrive().await;
         } else if route.idempotency == Idempotency::Keyed {
-            let admitted = Box::pin(self.admit_keyed(&route, method, &context)).await?;
+            let admitted = Box::pin(self.admit_keyed(&route, method, &context, &request.payload)).await?;
             (request.permits.server, request.permits.refusal) = admitted;
         } else {
             request.permits.server =

@@ -4,6 +4,7 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -148,6 +149,7 @@ impl RequestDispatcher {
         route: &Route,
         method: usize,
         context: &Context,
+        message: &Bytes,
     ) -> Result<(Option<RunPermit>, Option<Status>), Status> {
         let owner = self.gateways.record_owner(context)?;
         let key =
@@ -157,7 +159,7 @@ impl RequestDispatcher {
         let now = || Instant::now().into_std();
         let has_answer = |reads_store: bool| async move {
             self.cache.handovers.has_answer_in_memory(now(), key, turn)
-                || reads_store && self.cache.records.may_be_in_store(key).await
+                || reads_store && self.may_be_in_store(route, key, context, message).await
         };
 
         // A call that does not wait here finds a shared record at the next server.
@@ -194,7 +196,12 @@ impl RequestDispatcher {
 
     /// Returns an error if a call has no record, and a note or a drain sends it to another server.
     #[cfg(feature = "tower")]
-    pub(super) async fn check_stays(&self, route: &Route, context: &Context) -> Result<(), Status> {
+    pub(super) async fn check_stays(
+        &self,
+        route: &Route,
+        context: &Context,
+        message: &Bytes,
+    ) -> Result<(), Status> {
         let Some(turn) = turn_of(context) else { return Ok(()) };
         let owner = self.gateways.record_owner(context)?;
         let key =
@@ -207,7 +214,7 @@ impl RequestDispatcher {
             && !self.cache.handovers.has_answer_in_memory(now, key, Some(turn));
         let note = self.cache.handovers.blocking_note(now, key, turn).map(Status::from);
         match note.or_else(|| is_drained.then(draining_error)) {
-            Some(refusal) if !self.cache.records.may_be_in_store(key).await => Err(refusal),
+            Some(refusal) if !self.may_be_in_store(route, key, context, message).await => Err(refusal),
             _ => Ok(()),
         }
     }
@@ -265,21 +272,25 @@ impl RequestDispatcher {
         }
     }
 
+    /// Returns whether the server has a store that has a record of the call, or cannot be read.
+    async fn may_be_in_store(
+        &self,
+        route: &Route,
+        key: RequestKey<'_>,
+        context: &Context,
+        message: &Bytes,
+    ) -> bool {
+        let records = &self.cache.records;
+        records.has_store()
+            && with_call(route, key, context, message, |call| records.may_be_in_store(call)).await
+    }
+
     /// Looks up the record of a request, and claims its id if it has none.
     fn look_up(&self, route: &Route, key: RequestKey<'_>, request: &ReceivedRequest) -> KeyedCallAction {
-        let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
-        let arguments = original_message(&request.payload);
-        let call = KeyedCall {
-            key,
-            arguments: &arguments,
-            canonical_arguments: canonical.as_deref(),
-            retry: request.context.retry(),
-            rerun_on_unknown: route.rerun_on_unknown,
-            turn: turn_of(&request.context),
-        };
-
-        self.check_absence();
-        let mut action = self.cache.begin(Instant::now().into_std(), &call);
+        let mut action = with_call(route, key, &request.context, &request.payload, |call| {
+            self.check_absence();
+            self.cache.begin(Instant::now().into_std(), call)
+        });
         if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, route.method) {
             claim.include_legacy_records(
                 key,
@@ -290,6 +301,25 @@ impl RequestDispatcher {
         }
         action
     }
+}
+
+/// Passes a call to `use_call` with the forms of its arguments that identify it.
+fn with_call<T>(
+    route: &Route,
+    key: RequestKey<'_>,
+    context: &Context,
+    message: &Bytes,
+    use_call: impl FnOnce(&KeyedCall<'_>) -> T,
+) -> T {
+    let canonical = route.method.and_then(|method| method.arguments.canonical_message(message));
+    use_call(&KeyedCall {
+        key,
+        arguments: &original_message(message),
+        canonical_arguments: canonical.as_deref(),
+        retry: context.retry(),
+        rerun_on_unknown: route.rerun_on_unknown,
+        turn: turn_of(context),
+    })
 }
 
 fn turn_of(context: &Context) -> Option<Turn> {

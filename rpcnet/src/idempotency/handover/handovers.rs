@@ -13,6 +13,7 @@ use super::notes::{Move, NoteLimit, NoteTable};
 use crate::{
     base::{Executed, Handover, HandoverNote, HandoverTerms, Reason, Status, time::saturating_add},
     idempotency::{
+        interface::RecordState,
         request::{
             KeyedCall, KeyedCallAction, MovedRequest, Records, Turn, begin_in_memory, begin_with_store,
         },
@@ -152,7 +153,7 @@ impl Handovers {
         async move {
             let mut has_record = is_in_memory;
             for claim in claims {
-                has_record = has_record || records.read_record(claim).await?.is_some();
+                has_record = has_record || records.read_record(&claim).await? != RecordState::Missing;
             }
 
             match noted {

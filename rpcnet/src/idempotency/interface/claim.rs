@@ -100,3 +100,38 @@ pub enum ClaimResult {
         response: Option<StoredResponse>,
     },
 }
+
+/// The state of a record, as [`RecordStore::read`](super::RecordStore::read) finds it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RecordState {
+    /// The request has no record.
+    Missing,
+    /// The record belongs to a call with other arguments.
+    OtherArguments,
+    /// The request is running, and its claim has not expired.
+    Running,
+    /// The request has ended with this response.
+    Responded(StoredResponse),
+    /// The request has ended, but its response is no longer stored.
+    ResponseDiscarded,
+    /// The request was started, and it is not known what it did.
+    OutcomeUnknown,
+}
+
+impl RecordState {
+    /// Returns the state that a record had before a claim without `rerun_on_unknown`.
+    pub(crate) fn before_claim(result: ClaimResult) -> Self {
+        match result {
+            ClaimResult::ArgumentsMismatch => Self::OtherArguments,
+            ClaimResult::InFlight { .. } => Self::Running,
+            ClaimResult::Responded(response) => Self::Responded(response),
+            ClaimResult::ResponseDiscarded => Self::ResponseDiscarded,
+            ClaimResult::OutcomeUnknown => Self::OutcomeUnknown,
+            ClaimResult::Run { .. }
+            | ClaimResult::MaybeForgotten
+            | ClaimResult::Full { .. }
+            | ClaimResult::FormerRecord { .. } => Self::Missing,
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
-use super::claim::{Claim, ClaimResult};
+use super::claim::{Claim, ClaimResult, RecordState};
 use crate::idempotency::values::{KeyedCallStats, RecordId, RequestOutcome, StoreError};
 
 /// Long enough for a restart of a database, and short enough to return the response within the default deadline.
@@ -52,6 +52,65 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     /// but a repeat gets `OutcomeUnknown`, or runs again if the method allows it.
     fn finish<'a>(&'a self, record: RecordId, fence: u64, outcome: &'a RequestOutcome)
     -> StoreFuture<'a, ()>;
+
+    /// Returns the state of [`Claim::record`] without changing it. Compares the fingerprints as [`claim`](Self::claim) does, and
+    /// ignores the other fields. The server reads before a call waits in its queue, and after a layer has rejected one.
+    ///
+    /// The default claims the request as a retry that is older than all records, and releases a claim that the store grants. If your
+    /// store writes a record for such a claim, implement this method: a crash in between makes the outcome of the request unknown.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the state is not known.
+    fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
+        Box::pin(async move {
+            let old_retry = Claim {
+                former_records: Vec::new(),
+                former_fingerprint: None,
+                age_at_arrival: Some(Duration::MAX),
+                may_have_run_elsewhere: true,
+                rerun_on_unknown: false,
+                ..*claim
+            };
+
+            let result = self.claim(&old_retry).await?;
+            if let ClaimResult::Run { fence, .. } = result {
+                self.finish(claim.record, fence, &RequestOutcome::NotExecuted).await?;
+            }
+            Ok(RecordState::before_claim(result))
+        })
+    }
+
+    /// Adds an entry to the journal of a request, which shows a rerun how far the earlier runs have come. Returns false if the store
+    /// keeps no journals, as the default does.
+    ///
+    /// `index` is the number of earlier entries, so a repeat of the operation adds nothing. The entry must be as durable as a claim.
+    /// A journal needs no room within the limits of the store, and lasts until its record has a response or is removed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Fenced`] if the record is missing, has another fence or has a response, and another error if the entry
+    /// may be missing.
+    fn append_to_journal<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        index: u16,
+        entry: &'a [u8],
+    ) -> StoreFuture<'a, bool> {
+        let _ = (record, fence, index, entry);
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
+    /// Returns the entries that all runs of a request have [appended](Self::append_to_journal), in order. The default returns none.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if entries may be missing from the result.
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        let _ = record;
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 
     /// Returns for how long the server repeats a [`finish`](Self::finish) that has failed. The caller waits meanwhile. The default
     /// is 3 s. If the store has a [`renew_interval`](Self::renew_interval), the server then continues for a minute without the caller.
@@ -142,6 +201,24 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
         outcome: &'a RequestOutcome,
     ) -> StoreFuture<'a, ()> {
         (**self).finish(record, fence, outcome)
+    }
+
+    fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
+        (**self).read(claim)
+    }
+
+    fn append_to_journal<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        index: u16,
+        entry: &'a [u8],
+    ) -> StoreFuture<'a, bool> {
+        (**self).append_to_journal(record, fence, index, entry)
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        (**self).read_journal(record)
     }
 
     fn finish_timeout(&self) -> Duration {

@@ -23,7 +23,7 @@ use crate::{
     call::RetryHistory,
     idempotency::{
         backends::table::{KeyedLookup, RecordTable},
-        interface::{Claim, ClaimResult, RecordStore},
+        interface::{Claim, ClaimResult, RecordState, RecordStore},
         values::{
             CacheLimits, Fingerprints, HashSecret, KeyedCallStats, RecordId, RequestKey, RequestOutcome,
             StoreError,
@@ -213,6 +213,7 @@ impl Records {
         statuses::records_unavailable(error, executed, self.is_shared())
     }
 
+    /// Returns the claim of a record that no call runs, or of a request whose arguments this server lacks.
     pub(crate) fn side_claim(&self, key: RequestKey<'_>, arguments: &[u8]) -> Claim {
         let call = KeyedCall {
             key,
@@ -225,14 +226,15 @@ impl Records {
         self.store_claim(now(), &call)
     }
 
-    /// Returns the state of a record, or `None` if it is missing. The claim is that of a retry that is older than all records.
-    pub(crate) async fn read_record(&self, claim: Claim) -> Result<Option<ClaimResult>, Status> {
-        let age_at_arrival = Some(std::time::Duration::MAX);
-        let probe = Claim { age_at_arrival, may_have_run_elsewhere: true, rerun_on_unknown: false, ..claim };
+    /// Reads a record from the store.
+    pub(crate) async fn read_record(&self, claim: &Claim) -> Result<RecordState, Status> {
+        let Some(store) = &self.store else { return Ok(RecordState::Missing) };
+        store.read(claim).await.map_err(|error| self.handle_side_error(&error))
+    }
 
-        // A store that keeps its records forever has no reason to reject an old retry.
-        let found = self.write_record(&probe, &RequestOutcome::NotExecuted).await?;
-        Ok(found.filter(|found| *found != ClaimResult::MaybeForgotten))
+    fn handle_side_error(&self, error: &StoreError) -> Status {
+        self.store_health.report_error(error);
+        statuses::records_unavailable(error, Executed::No, self.is_shared())
     }
 
     /// Claims a record, and ends it at once. Returns the reply of a store that does not grant the claim.
@@ -249,10 +251,7 @@ impl Records {
             }
             found => found.map(Some),
         };
-        found.map_err(|error| {
-            self.store_health.report_error(&error);
-            statuses::records_unavailable(&error, Executed::No, self.is_shared())
-        })
+        found.map_err(|error| self.handle_side_error(&error))
     }
 
     /// Returns how often a waiting call looks for its record.
@@ -260,9 +259,13 @@ impl Records {
         (self.limits.window / 2).clamp(Duration::from_millis(100), Duration::from_secs(5))
     }
 
-    /// Reads the store without claiming the request. Returns true if that fails, so that the claim reports the error.
-    pub(crate) async fn may_be_in_store(&self, key: RequestKey<'_>) -> bool {
-        self.has_store() && !matches!(self.read_record(self.side_claim(key, &[])).await, Ok(None))
+    /// Returns whether the store has a record of the call, or cannot be read.
+    pub(crate) fn may_be_in_store<'a>(
+        &'a self,
+        call: &KeyedCall<'_>,
+    ) -> impl Future<Output = bool> + use<'a> {
+        let claim = self.store_claim(now(), call);
+        async move { !matches!(self.read_record(&claim).await, Ok(RecordState::Missing)) }
     }
 
     /// Returns whether this process has the request in memory.

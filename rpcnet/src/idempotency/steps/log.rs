@@ -21,7 +21,7 @@ use crate::{
     base::{ResponseKind, Status},
     call::Response,
     idempotency::{
-        interface::{Claim, ClaimResult},
+        interface::{Claim, ClaimResult, RecordState},
         request::{Records, now, statuses::without_running},
         values::{RequestKey, RequestOutcome, StoredResponse, share_owner},
     },
@@ -31,7 +31,7 @@ use crate::{
 /// The owner of the records. No client has this name, because it has a control character.
 const OWNER: &str = "\0log of steps";
 
-/// The name and the arguments of the mark. An interrupted read can leave a record too, but without arguments.
+/// The name and the arguments of the mark. A store that reads by claiming can leave a record too, but without arguments.
 const MARK: &str = "mark";
 
 /// The age of a step that must only be replayed. It exceeds each window.
@@ -56,16 +56,19 @@ impl StepLog<'_> {
         let mut entries = Vec::new();
         loop {
             entries.push(
-                match self.records.read_record(self.claim(&entries.len().to_string(), "")).await? {
-                    Some(ClaimResult::Responded(entry)) => LoggedSteps::decode(&entry),
-                    Some(ClaimResult::ResponseDiscarded) => LoggedSteps::expired(),
+                match self.records.read_record(&self.claim(&entries.len().to_string(), "")).await? {
+                    RecordState::Responded(entry) => LoggedSteps::decode(&entry),
+                    RecordState::ResponseDiscarded => LoggedSteps::expired(),
                     _ => break,
                 },
             );
         }
 
         if entries.is_empty() {
-            if self.records.read_record(self.claim(MARK, "")).await? != Some(ClaimResult::ArgumentsMismatch) {
+            // Without arguments, so that an interrupted default of `RecordStore::read` cannot leave a mark.
+            let has_mark =
+                self.records.read_record(&self.claim(MARK, "")).await? == RecordState::OtherArguments;
+            if !has_mark {
                 return Ok(None);
             }
             entries.push(LoggedSteps::expired());

@@ -91,7 +91,7 @@ pub(super) fn call(request: ServerRequest) -> HandlerFuture {
 pub(super) async fn call_once(mut request: ServerRequest) -> Result<Response, Status> {
     if request.route.idempotency == Idempotency::Keyed {
         let context = request.context().clone();
-        request.dispatcher.check_stays(&request.route, &context).await?;
+        request.dispatcher.check_stays(&request.route, &context, &request.request.payload).await?;
     }
 
     request.is_admitted = true;

@@ -36,7 +36,7 @@ use crate::{
 pub struct ServerRequest {
     pub(super) dispatcher: Arc<RequestDispatcher>,
     pub(super) route: Arc<Route>,
-    request: ReceivedRequest,
+    pub(super) request: ReceivedRequest,
     /// The memory of `request`, to which [`payload`](Self::payload) can add.
     memory: Mutex<Reservation>,
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.

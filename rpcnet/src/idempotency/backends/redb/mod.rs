@@ -2,6 +2,7 @@
 
 mod bounds;
 mod file;
+mod lookup;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ use self::{
 use crate::{
     call::Context,
     idempotency::{
-        interface::{Claim, ClaimResult, ClaimedRecord, RecordStore, StoreFuture},
+        interface::{Claim, ClaimResult, ClaimedRecord, RecordState, RecordStore, StoreFuture},
         values::{CacheLimits, KeyedCallStats, RecordId, RequestOutcome, StoreError, StoredResponse},
     },
 };
@@ -217,15 +218,19 @@ impl RedbInner {
     fn write(&self, writes: &[StoreWrite]) -> Result<Vec<WriteResult>, RedbError> {
         let transaction = self.database.begin_write()?;
         let mut records = RecordTransaction::open(&transaction, self.limits, self.clock_millis())?;
+
+        // Only the sender of a claim reads the value of its result.
+        let unless_fenced =
+            |is_held: bool| is_held.then_some(ClaimResult::ResponseDiscarded).ok_or(StoreError::Fenced);
         let mut results = Vec::with_capacity(writes.len());
         for write in writes {
             results.push(match write {
                 StoreWrite::Claim(claim) => Ok(records.claim(claim)?),
                 StoreWrite::Finish(record, fence, outcome) => {
-                    match records.finish(record.to_bits(), *fence, outcome)? {
-                        true => Ok(ClaimResult::ResponseDiscarded),
-                        false => Err(StoreError::Fenced),
-                    }
+                    unless_fenced(records.finish(record.to_bits(), *fence, outcome)?)
+                }
+                StoreWrite::Append { record, fence, index, entry } => {
+                    unless_fenced(records.append_to_journal(record.to_bits(), *fence, *index, entry)?)
                 }
             });
         }
@@ -256,11 +261,30 @@ impl RecordStore for RedbStore {
     fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
         Box::pin(async move {
             // A repeat of an ended request needs no write transaction.
-            match transaction::look_up_ended(&self.inner.database, claim)? {
+            match lookup::look_up_ended(&self.inner.database, claim)? {
                 Some(claimed) => Ok(claimed),
                 None => write_queue::submit_write(&self.inner, StoreWrite::Claim(claim.clone())).await,
             }
         })
+    }
+
+    fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
+        Box::pin(async { lookup::read(&self.inner.database, claim) })
+    }
+
+    fn append_to_journal<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        index: u16,
+        entry: &'a [u8],
+    ) -> StoreFuture<'a, bool> {
+        let write = StoreWrite::Append { record, fence, index, entry: entry.to_vec() };
+        Box::pin(async { write_queue::submit_write(&self.inner, write).await.map(|_| true) })
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        Box::pin(async move { Ok(lookup::read_journal(&self.inner.database, record.to_bits())?) })
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {

@@ -8,6 +8,9 @@ pub(super) const RECORDS: TableDefinition<'_, u128, StoredRow> = TableDefinition
 /// The fingerprints of the records for which they differ: record to (fingerprint, fingerprint of the decoded arguments). Earlier
 /// releases ignore this table.
 pub(super) const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
+/// The journals of unfinished requests: (record, index) to (fingerprint of the record, entry). Earlier releases ignore this table.
+pub(super) const JOURNALS: TableDefinition<'_, (u128, u16), (u128, Vec<u8>)> =
+    TableDefinition::new("rpcnet.journals");
 /// The records of running requests.
 pub(super) const RUNNING: TableDefinition<'_, u128, ()> = TableDefinition::new("rpcnet.running");
 /// The records of ended requests: (end time, record).
@@ -44,6 +47,10 @@ pub(super) struct RecordRow {
 impl RecordRow {
     pub(super) fn from_stored((state, fingerprint, caller, fence, ended_at, response): StoredRow) -> Self {
         Self { state, fingerprint, caller, fence, ended_at, response }
+    }
+
+    pub(super) fn is_unfinished(&self) -> bool {
+        matches!(self.state, STATE_RUNNING | STATE_OUTCOME_UNKNOWN)
     }
 
     pub(super) fn into_stored(self) -> StoredRow {

@@ -8,10 +8,13 @@ use redb::{
 };
 use uuid::Uuid;
 
-use super::tables::{
-    CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, RECORDS, RESPONSES, RUNNING,
-    RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED, STATE_RESPONSE_DISCARDED, STATE_RUNNING,
-    StoreHeader, StoredRow, VALUES,
+use super::{
+    lookup::{claim_result, has_former_fingerprint, has_same_arguments},
+    tables::{
+        CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, JOURNALS, RECORDS,
+        RESPONSES, RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED,
+        STATE_RESPONSE_DISCARDED, STATE_RUNNING, StoreHeader, StoredRow, VALUES,
+    },
 };
 use crate::idempotency::{
     interface::{Claim, ClaimResult},
@@ -49,6 +52,7 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
     }
     records.repair_ended_by_caller()?;
     records.remove_stale_values()?;
+    records.remove_stale_journals()?;
     let running: Result<Vec<_>, _> = records
         .running
         .iter()
@@ -65,68 +69,11 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
     Ok(header)
 }
 
-/// Looks up a request in a read transaction. Returns `None` if the claim needs a write transaction: the request is new,
-/// running, or may run again.
-pub(super) fn look_up_ended(database: &Database, claim: &Claim) -> Result<Option<ClaimResult>, StoreError> {
-    let found = || -> Result<_, RedbError> {
-        let transaction = database.begin_read()?;
-        let records = match transaction.open_table(RECORDS) {
-            Err(TableError::TableDoesNotExist(_)) => return Ok(None),
-            records => records?,
-        };
-
-        let Some(row) = records.get(claim.record.to_bits())?.map(|row| RecordRow::from_stored(row.value()))
-        else {
-            return Ok(None);
-        };
-        let is_same = has_same_arguments(&transaction.open_table(VALUES)?, &row, claim)?;
-        Ok(Some((row, is_same)))
-    };
-    match found()? {
-        Some((row, _))
-            if row.state == STATE_RUNNING || row.state == STATE_OUTCOME_UNKNOWN && claim.rerun_on_unknown =>
-        {
-            Ok(None)
-        }
-        Some((row, true)) => claim_result(&row).map(Some),
-        Some((_, false)) => Ok(Some(ClaimResult::ArgumentsMismatch)),
-        None => Ok(None),
-    }
-}
-
-fn has_same_arguments(
-    values: &impl ReadableTable<u128, (u128, u128)>,
-    row: &RecordRow,
-    claim: &Claim,
-) -> Result<bool, RedbError> {
-    if row.fingerprint == claim.fingerprint.to_bits() || has_former_fingerprint(row, claim) {
-        return Ok(true);
-    }
-
-    let value_fingerprint =
-        values.get(claim.record.to_bits())?.map_or(row.fingerprint, |entry| entry.value().1);
-    Ok(value_fingerprint == claim.value_fingerprint.to_bits())
-}
-
-fn has_former_fingerprint(row: &RecordRow, claim: &Claim) -> bool {
-    claim.former_fingerprint.is_some_and(|former| row.fingerprint == former.to_bits())
-}
-
-fn claim_result(row: &RecordRow) -> Result<ClaimResult, StoreError> {
-    match row.state {
-        STATE_RESPONDED => StoredResponse::from_bytes(&row.response)
-            .map(ClaimResult::Responded)
-            .ok_or(StoreError::UnknownFormat),
-        STATE_RESPONSE_DISCARDED => Ok(ClaimResult::ResponseDiscarded),
-        STATE_OUTCOME_UNKNOWN | STATE_RUNNING => Ok(ClaimResult::OutcomeUnknown),
-        _ => Err(StoreError::UnknownFormat),
-    }
-}
-
 /// The open tables of a write transaction.
 pub(super) struct RecordTransaction<'t> {
     pub(super) records: Table<'t, u128, StoredRow>,
     values: Table<'t, u128, (u128, u128)>,
+    journals: Table<'t, (u128, u16), (u128, Vec<u8>)>,
     running: Table<'t, u128, ()>,
     pub(super) ended: Table<'t, (u64, u128), ()>,
     pub(super) ended_by_caller: Table<'t, (u64, u64, u128), ()>,
@@ -161,6 +108,7 @@ impl<'t> RecordTransaction<'t> {
         Ok(Self {
             records: transaction.open_table(RECORDS)?,
             values: transaction.open_table(VALUES)?,
+            journals: transaction.open_table(JOURNALS)?,
             running: transaction.open_table(RUNNING)?,
             ended: transaction.open_table(ENDED)?,
             ended_by_caller: transaction.open_table(ENDED_BY_CALLER)?,
@@ -216,8 +164,7 @@ impl<'t> RecordTransaction<'t> {
                 return Ok(ClaimResult::ArgumentsMismatch);
             }
 
-            let runs_again =
-                matches!(row.state, STATE_RUNNING | STATE_OUTCOME_UNKNOWN) && claim.rerun_on_unknown;
+            let runs_again = row.is_unfinished() && claim.rerun_on_unknown;
             if !runs_again {
                 // The row exists, but in an unknown format. The request may have run.
                 return Ok(claim_result(&row).unwrap_or(ClaimResult::OutcomeUnknown));
@@ -291,6 +238,10 @@ impl<'t> RecordTransaction<'t> {
             RequestOutcome::Responded(_) => (STATE_RESPONSE_DISCARDED, Vec::new()),
             RequestOutcome::Unknown | RequestOutcome::NotExecuted => (STATE_OUTCOME_UNKNOWN, Vec::new()),
         };
+        if !row.is_unfinished() {
+            self.remove_journal(record)?;
+        }
+
         let (caller, bytes) = (row.caller, row.response.len() as u64);
         self.records.insert(record, row.into_stored())?;
         if bytes > 0 {
@@ -300,6 +251,40 @@ impl<'t> RecordTransaction<'t> {
             self.enforce_response_limits(caller)?;
         }
         Ok(true)
+    }
+
+    /// Returns `false` if the record is missing, has a response or belongs to another execution.
+    pub(super) fn append_to_journal(
+        &mut self,
+        record: u128,
+        fence: u64,
+        index: u16,
+        entry: &[u8],
+    ) -> Result<bool, RedbError> {
+        let Some(row) = self.row(record)?.filter(|row| row.fence == fence && row.is_unfinished()) else {
+            return Ok(false);
+        };
+        self.journals.insert((record, index), (row.fingerprint, entry.to_vec()))?;
+        Ok(true)
+    }
+
+    fn remove_journal(&mut self, record: u128) -> Result<(), RedbError> {
+        Ok(self.journals.retain_in((record, 0)..=(record, u16::MAX), |_, _| false)?)
+    }
+
+    /// Removes the journals whose records an earlier release has finished, removed or replaced.
+    fn remove_stale_journals(&mut self) -> Result<(), RedbError> {
+        let mut stale = Vec::new();
+        for entry in self.journals.iter()? {
+            let (key, value) = entry?;
+            let (record, _) = key.value();
+            if self.row(record)?.is_none_or(|row| !row.is_unfinished() || row.fingerprint != value.value().0)
+            {
+                stale.push(record);
+            }
+        }
+
+        stale.into_iter().try_for_each(|record| self.remove_journal(record))
     }
 
     /// Rebuilds the lists per caller after `2b7d8f3` has used the file. That release has no list for callers without an identity.
@@ -345,6 +330,7 @@ impl<'t> RecordTransaction<'t> {
 
     pub(super) fn remove_record(&mut self, record: u128) -> Result<(), RedbError> {
         self.records.remove(record)?;
+        self.remove_journal(record)?;
         self.values.remove(record)?;
         Ok(())
     }

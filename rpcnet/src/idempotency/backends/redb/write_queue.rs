@@ -15,6 +15,7 @@ use crate::idempotency::{
 pub(super) enum StoreWrite {
     Claim(Claim),
     Finish(RecordId, u64, RequestOutcome),
+    Append { record: RecordId, fence: u64, index: u16, entry: Vec<u8> },
 }
 
 pub(super) type WriteResult = Result<ClaimResult, StoreError>;

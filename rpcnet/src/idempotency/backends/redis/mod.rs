@@ -24,13 +24,16 @@ use self::{
     durability::LossLog,
     location::Location,
     lost_claims::LostClaims,
-    reply::{check_not_fenced, parse_claim_result, reply_number, reply_secret, reply_text},
+    reply::{
+        check_not_fenced, parse_claim_result, parse_journal, parse_record_state, reply_number, reply_secret,
+        reply_text,
+    },
     script::{Operation, RecordScript},
     settings::millis,
 };
 use super::url::StoreUrl;
 use crate::idempotency::{
-    interface::{Claim, ClaimResult, RecordStore, StoreFuture},
+    interface::{Claim, ClaimResult, RecordState, RecordStore, StoreFuture},
     values::{HashSecret, KeyedCallStats, RecordId, RequestOutcome, StoreError, unknown_version_cause},
 };
 
@@ -270,11 +273,7 @@ impl RedisInner {
         }
         self.lost_claims.release(&self.script, claim.record).await?;
 
-        let secret = self.script.secret();
-        if claim.secret != HashSecret::from_store(secret.to_le_bytes()) {
-            return Err(script::new_secret_error());
-        }
-
+        let secret = self.secret_of(claim)?;
         let token = token.simple().to_string();
         let fingerprint = format!("{:032x}", claim.fingerprint.to_bits());
         let value_fingerprint = format!("{:032x}", claim.value_fingerprint.to_bits());
@@ -304,6 +303,46 @@ impl RedisInner {
         let operation =
             Operation { name: "claim", secret, record: Some(claim.record), arguments: &arguments };
         self.script.run(&operation, may_be_recorded).await
+    }
+
+    /// Returns the secret of the store, if the claim was made with it.
+    fn secret_of(&self, claim: &Claim) -> Result<u128, StoreError> {
+        let secret = self.script.secret();
+        let is_current = claim.secret == HashSecret::from_store(secret.to_le_bytes());
+        is_current.then_some(secret).ok_or_else(script::new_secret_error)
+    }
+
+    async fn read(&self, claim: &Claim) -> Result<RecordState, StoreError> {
+        // A former primary lacks the newest records.
+        self.script.connection.follow_failovers_until(claim.received_at).await;
+
+        let fingerprints =
+            [claim.fingerprint, claim.value_fingerprint].map(|hash| format!("{:032x}", hash.to_bits()));
+        let arguments = &fingerprints.each_ref().map(String::as_bytes);
+        let operation =
+            Operation { name: "read", secret: self.secret_of(claim)?, record: Some(claim.record), arguments };
+
+        match (self.script.run(&operation, &mut false).await, self.settings.when_unavailable) {
+            (Err(_), WhenUnavailable::RunUnrecorded) => Ok(RecordState::Missing),
+            (reply, _) => parse_record_state(claim, &reply?),
+        }
+    }
+
+    async fn append_to_journal(
+        &self,
+        record: RecordId,
+        fence: u64,
+        index: u16,
+        entry: &[u8],
+    ) -> Result<bool, StoreError> {
+        if fence == WhenUnavailable::UNRECORDED_FENCE {
+            return Ok(false);
+        }
+
+        let (fence, index) = (fence.to_string(), index.to_string());
+        let reply =
+            self.script.invoke("append", Some(record), &[fence.as_bytes(), index.as_bytes(), entry]).await?;
+        check_not_fenced(&reply).map(|()| true)
     }
 
     /// Returns the age of a retry in milliseconds.
@@ -377,6 +416,26 @@ impl RecordStore for RedisStore {
         outcome: &'a RequestOutcome,
     ) -> StoreFuture<'a, ()> {
         Box::pin(self.inner.finish(record, fence, outcome))
+    }
+
+    fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
+        Box::pin(self.inner.read(claim))
+    }
+
+    fn append_to_journal<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        index: u16,
+        entry: &'a [u8],
+    ) -> StoreFuture<'a, bool> {
+        Box::pin(self.inner.append_to_journal(record, fence, index, entry))
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        Box::pin(
+            async move { parse_journal(self.inner.script.invoke("read_journal", Some(record), &[]).await?) },
+        )
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {

@@ -7,7 +7,7 @@
 --                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster (the last one that started)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
---                 arguments; f if it is missing), w (window)
+--                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal)
 --   running       sorted set: running records by the time at which their lease expires
 --   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. Earlier releases
 --                 write the end time, and delete a record when their window has passed since this score
@@ -51,6 +51,31 @@ if header[6] and header[6] ~= FORMAT_VERSION then return { 'unknown_version', he
 -- If the clock of Redis is set back, time stands still.
 local now = math.max(time(), tonumber(header[4]) or 0)
 if header[1] and header[1] ~= secret and operation ~= 'open' then return { 'secret_mismatch', header[1] } end
+
+local function lease_left() return tonumber(redis.call('ZSCORE', key('running'), id) or 0) - now end
+
+local function read(fingerprint, value_fingerprint)
+    local row = redis.call('HMGET', key('r:' .. id), 's', 'f', 'v', 'a')
+    if not row[1] then return { 'missing' } end
+    if row[2] ~= fingerprint and (row[3] or row[2]) ~= value_fingerprint then return { 'arguments_mismatch' } end
+    if row[1] == RESPONDED then return { 'responded', row[4] } end
+    if row[1] == RESPONSE_DISCARDED then return { 'response_discarded' } end
+    if row[1] == RUNNING and lease_left() > 0 then return { 'in_flight', integer(lease_left()) } end
+    return { 'outcome_unknown' }
+end
+
+local function read_journal()
+    local reply = { 'journal' }
+    while true do
+        local entry = redis.call('HGET', key('r:' .. id), 'j' .. (#reply - 1))
+        if not entry then return reply end
+        table.insert(reply, entry)
+    end
+end
+
+-- All other operations write.
+if operation == 'read' then return read(ARGV[13], ARGV[14]) end
+if operation == 'read_journal' then return read_journal() end
 
 -- Returns an empty text if a service does not allow the command in scripts.
 local function info(section)
@@ -332,14 +357,13 @@ local function claim(caller, fingerprint, first_attempt_age, rerun, token, forme
         local is_former = row[2] == former_fingerprint
         if row[2] ~= fingerprint and (row[7] or row[2]) ~= value_fingerprint and not is_former then return { 'arguments_mismatch' } end
         if state == RUNNING then
-            local lease_left = tonumber(redis.call('ZSCORE', key('running'), id) or 0) - now
             -- The same token: the response to the first claim was lost, and the server tries again.
             -- The lease starts again, because the server first renews it after a third of its duration.
-            if lease_left > 0 and row[5] == token then
+            if lease_left() > 0 and row[5] == token then
                 redis.call('ZADD', key('running'), integer(now + lease), id)
                 return run_reply(row[4], row[6])
             end
-            if lease_left > 0 then return { 'in_flight', integer(lease_left) } end
+            if lease_left() > 0 then return { 'in_flight', integer(lease_left()) } end
             set_ended(id, row[3], OUTCOME_UNKNOWN)
             state = OUTCOME_UNKNOWN
         end
@@ -368,6 +392,18 @@ local function claim(caller, fingerprint, first_attempt_age, rerun, token, forme
     return set_running(caller, token, may_have_run and '1' or '0')
 end
 
+local function append_to_journal(fence, index, entry)
+    local row = redis.call('HMGET', key('r:' .. id), 's', 'n')
+    if row[2] ~= fence or row[1] == RESPONDED or row[1] == RESPONSE_DISCARDED then return { 'fenced' } end
+    redis.call('HSET', key('r:' .. id), 'j' .. index, entry)
+    return { 'appended' }
+end
+
+local function delete_journal()
+    local index = 0
+    while redis.call('HDEL', key('r:' .. id), 'j' .. index) == 1 do index = index + 1 end
+end
+
 -- Records the outcome of the execution with this fence. This is also allowed after its lease has expired, as long as the request
 -- was not started again: the outcome is then known after all.
 local function finish(fence, outcome, response)
@@ -380,6 +416,7 @@ local function finish(fence, outcome, response)
         redis.call('DEL', key('r:' .. id))
         add_entries(row[3], -1)
     elseif outcome == 'responded' then
+        delete_journal()
         set_ended(id, row[3], RESPONDED, response)
     else
         set_ended(id, row[3], OUTCOME_UNKNOWN)
@@ -463,6 +500,7 @@ if operation == 'claim' then
     return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16], ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 1) })
 end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
+if operation == 'append' then return append_to_journal(ARGV[13], ARGV[14], ARGV[15]) end
 if operation == 'renew' then return renew(ARGV[13]) end
 if operation == 'release' then return release(ARGV[13]) end
 if operation == 'check' then return check(ARGV[13]) end

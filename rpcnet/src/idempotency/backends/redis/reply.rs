@@ -5,7 +5,7 @@ use std::time::Duration;
 use redis::Value;
 
 use crate::idempotency::{
-    interface::{Claim, ClaimResult},
+    interface::{Claim, ClaimResult, RecordState},
     values::{StoreError, StoredResponse},
 };
 
@@ -40,9 +40,28 @@ pub(super) fn parse_claim_result(claim: &Claim, reply: &[Value]) -> Result<Claim
     })
 }
 
+pub(super) fn parse_record_state(claim: &Claim, reply: &[Value]) -> Result<RecordState, StoreError> {
+    match reply_text(reply, 0) {
+        Some("missing") => Ok(RecordState::Missing),
+        _ => parse_claim_result(claim, reply).map(RecordState::before_claim),
+    }
+}
+
+pub(super) fn parse_journal(reply: Vec<Value>) -> Result<Vec<Vec<u8>>, StoreError> {
+    if reply_text(&reply, 0) != Some("journal") {
+        return Err(StoreError::UnknownFormat);
+    }
+
+    let entries = reply.into_iter().skip(1).map(|entry| match entry {
+        Value::BulkString(bytes) => Ok(bytes),
+        _ => Err(StoreError::UnknownFormat),
+    });
+    entries.collect()
+}
+
 pub(super) fn check_not_fenced(reply: &[Value]) -> Result<(), StoreError> {
     match reply_text(reply, 0) {
-        Some("finished" | "renewed") => Ok(()),
+        Some("finished" | "renewed" | "appended") => Ok(()),
         Some("fenced") => Err(StoreError::Fenced),
         _ => Err(StoreError::UnknownFormat),
     }

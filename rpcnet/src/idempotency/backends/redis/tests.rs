@@ -149,6 +149,37 @@ async fn redis_conforms() {
     check_conformance(&open).await;
 }
 
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn redis_passes_the_public_conformance_tests() {
+    let redis = TestRedis::start(&[]);
+    crate::store::conformance::check_store(async |window| {
+        let limits = CacheLimits { window, ..CacheLimits::default() };
+        let settings =
+            RedisSettings { limits, prefix: Uuid::new_v4().to_string(), ..RedisSettings::default() };
+        RedisStore::connect(&redis.url(), settings).await.unwrap()
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn a_read_writes_nothing() {
+    let redis = TestRedis::start(&[]);
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let changes = async || {
+        let info: ::redis::InfoDict =
+            ::redis::cmd("INFO").query_async(&mut connection_of(&store).await).await.unwrap();
+        info.get::<u64>("rdb_changes_since_last_save").unwrap()
+    };
+
+    let before = changes().await;
+    let claim = claim_for(&cache_over(&store), &keyed_call(1, b""));
+    store.read(&claim).await.unwrap();
+    store.read_journal(claim.record).await.unwrap();
+    assert_eq!(changes().await, before);
+}
+
 async fn connection_of(store: &RedisStore) -> ::redis::aio::MultiplexedConnection {
     store.inner.script.connection.primary().await.expect("Redis is available")
 }

@@ -5,7 +5,7 @@ use std::{
     ops::{Index, IndexMut},
 };
 
-use super::slab::{RecordEntry, RecordState, Slab, SlabIndex, Tick};
+use super::slab::{EntryState, RecordEntry, Slab, SlabIndex, Tick};
 use crate::idempotency::values::CallerId;
 
 /// The records of one caller.
@@ -150,7 +150,7 @@ impl CallerTable {
             let entry = &mut entries[index];
             bytes = entry.state.response_bytes();
             if bytes > 0 {
-                entry.state = RecordState::ResponseDiscarded;
+                entry.state = EntryState::ResponseDiscarded;
             }
             list.oldest_response = (entry.newer != index).then_some(entry.newer);
         }

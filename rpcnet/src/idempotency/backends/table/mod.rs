@@ -21,7 +21,7 @@ use hashbrown::HashTable;
 
 use self::{
     callers::CallerTable,
-    slab::{RecordEntry, RecordState, Slab, SlabIndex, TICK_DURATION, Tick},
+    slab::{EntryState, RecordEntry, Slab, SlabIndex, TICK_DURATION, Tick},
 };
 use crate::idempotency::{
     interface::ClaimResult,
@@ -111,7 +111,7 @@ impl RecordTable {
                 self.callers.remove_entry(entry.caller);
                 return;
             }
-            RequestOutcome::Unknown => RecordState::OutcomeUnknown,
+            RequestOutcome::Unknown => EntryState::OutcomeUnknown,
             RequestOutcome::Responded(response) => self.state_for_response(response),
         };
         let bytes = state.response_bytes();
@@ -148,15 +148,15 @@ impl RecordTable {
             return ClaimResult::ArgumentsMismatch;
         }
         match &entry.state {
-            RecordState::InFlight => IN_FLIGHT,
-            RecordState::Responded(response) => ClaimResult::Responded(response.clone()),
-            RecordState::ResponseDiscarded => ClaimResult::ResponseDiscarded,
-            RecordState::OutcomeUnknown if lookup.rerun_on_unknown => {
+            EntryState::InFlight => IN_FLIGHT,
+            EntryState::Responded(response) => ClaimResult::Responded(response.clone()),
+            EntryState::ResponseDiscarded => ClaimResult::ResponseDiscarded,
+            EntryState::OutcomeUnknown if lookup.rerun_on_unknown => {
                 self.callers.unlink(&mut self.entries, index);
-                self.entries[index].state = RecordState::InFlight;
+                self.entries[index].state = EntryState::InFlight;
                 RERUN
             }
-            RecordState::OutcomeUnknown => ClaimResult::OutcomeUnknown,
+            EntryState::OutcomeUnknown => ClaimResult::OutcomeUnknown,
         }
     }
 
@@ -166,11 +166,11 @@ impl RecordTable {
     }
 
     /// Returns the state for a response, which is discarded if it is too large.
-    fn state_for_response(&self, response: StoredResponse) -> RecordState {
+    fn state_for_response(&self, response: StoredResponse) -> EntryState {
         if response.len() > self.limits.stored_response_bytes_max() {
-            RecordState::ResponseDiscarded
+            EntryState::ResponseDiscarded
         } else {
-            RecordState::Responded(response)
+            EntryState::Responded(response)
         }
     }
 

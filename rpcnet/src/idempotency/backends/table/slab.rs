@@ -20,7 +20,7 @@ pub(super) type SlabIndex = u32;
 pub(super) struct RecordEntry {
     pub(super) record: RecordId,
     pub(super) fingerprints: Fingerprints,
-    pub(super) state: RecordState,
+    pub(super) state: EntryState,
     pub(super) ended_at: Tick,
     /// The index of the caller in the `CallerTable`.
     pub(super) caller: u32,
@@ -31,30 +31,30 @@ pub(super) struct RecordEntry {
 }
 
 #[derive(Debug)]
-pub(super) enum RecordState {
+pub(super) enum EntryState {
     InFlight,
     Responded(StoredResponse),
     ResponseDiscarded,
     OutcomeUnknown,
 }
 
-impl RecordState {
+impl EntryState {
     /// Returns the size of the recorded response in bytes.
     pub(super) fn response_bytes(&self) -> usize {
         match self {
-            RecordState::Responded(response) => response.len(),
-            RecordState::InFlight | RecordState::ResponseDiscarded | RecordState::OutcomeUnknown => 0,
+            EntryState::Responded(response) => response.len(),
+            EntryState::InFlight | EntryState::ResponseDiscarded | EntryState::OutcomeUnknown => 0,
         }
     }
 }
 
 impl RecordEntry {
     pub(super) fn new_running(record: RecordId, fingerprints: Fingerprints, caller: u32) -> Self {
-        Self { record, fingerprints, state: RecordState::InFlight, ended_at: 0, caller, older: 0, newer: 0 }
+        Self { record, fingerprints, state: EntryState::InFlight, ended_at: 0, caller, older: 0, newer: 0 }
     }
 
     pub(super) fn is_running(&self) -> bool {
-        matches!(self.state, RecordState::InFlight)
+        matches!(self.state, EntryState::InFlight)
     }
 }
 

@@ -27,14 +27,14 @@ use crate::{
     codec::original_message,
     descriptor::MethodLayout,
     idempotency::{
-        interface::{Claim, ClaimResult, RecordStore},
-        values::{
-            Fingerprint, Fingerprints, HashSecret, RecordId, RequestKey, RequestOutcome, StoreError,
-            StoredResponse,
-        },
+        interface::{Claim, ClaimResult, RecordState, RecordStore},
+        values::{Fingerprint, Fingerprints, HashSecret, RecordId, RequestKey, StoreError, StoredResponse},
     },
     transport::Identity,
 };
+
+/// The time between two looks at an old request that is running in another process.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The data of a call that is needed to recognize its old record.
 #[derive(Debug)]
@@ -203,7 +203,7 @@ impl LegacyLookup {
     }
 }
 
-/// Reads an existing record. The claim is older than all records, so that the store creates none if it has just expired.
+/// Reads an existing record, and returns the result that a retry with these fingerprints gets.
 async fn read(
     store: &dyn RecordStore,
     claim: &Claim,
@@ -215,17 +215,15 @@ async fn read(
         fingerprint: fingerprints.message,
         value_fingerprint: fingerprints.value,
         former_records: Vec::new(),
-        age_at_arrival: Some(Duration::MAX),
-        rerun_on_unknown: false,
         ..*claim
     };
 
-    match store.claim(&claim).await? {
-        // A custom store can ignore the age.
-        ClaimResult::Run { fence, .. } => {
-            store.finish(record, fence, &RequestOutcome::NotExecuted).await?;
-            Ok(ClaimResult::MaybeForgotten)
-        }
-        result => Ok(result),
-    }
+    Ok(match store.read(&claim).await? {
+        RecordState::Missing => ClaimResult::MaybeForgotten,
+        RecordState::OtherArguments => ClaimResult::ArgumentsMismatch,
+        RecordState::Running => ClaimResult::InFlight { retry_after: POLL_INTERVAL },
+        RecordState::Responded(response) => ClaimResult::Responded(response),
+        RecordState::ResponseDiscarded => ClaimResult::ResponseDiscarded,
+        RecordState::OutcomeUnknown => ClaimResult::OutcomeUnknown,
+    })
 }

@@ -123,6 +123,18 @@ async fn caller_with_the_most_bytes_loses_responses_first(open_cache: OpenCache<
     assert_eq!(replay(&cache, &keyed_call(4, b"")).await, Ok(response(30)));
 }
 
+async fn full_store_accepts_and_keeps_a_journal(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits { entries_max: 1, bytes_max: 1, ..CacheLimits::default() });
+    if cache.records.has_store() {
+        let (store, claim) = store_and_claim(&cache, 1, b"");
+        let fence = start_run(&store, &claim).await;
+        assert!(store.append_to_journal(claim.record, fence, 0, b"paid").await.unwrap());
+
+        store.finish(claim.record, fence, &RequestOutcome::Unknown).await.unwrap();
+        assert_eq!(store.read_journal(claim.record).await.unwrap(), [b"paid"]);
+    }
+}
+
 /// For stores that are not shared between processes.
 pub(crate) async fn retry_from_another_process_is_rejected(open_cache: OpenCache<'_>) {
     let cache = open_cache(CacheLimits::default());
@@ -139,6 +151,7 @@ pub(crate) async fn retry_from_another_process_is_rejected(open_cache: OpenCache
 pub(crate) async fn check_conformance(open_cache: OpenCache<'_>) {
     check_records(async || open_cache(CacheLimits::default())).await;
     limits_are_enforced(open_cache).await;
+    full_store_accepts_and_keeps_a_journal(open_cache).await;
     each_caller_has_a_share_and_anonymous_callers_have_one_together(open_cache).await;
     best_effort_removes_the_callers_own_oldest_record(open_cache).await;
     caller_with_the_most_bytes_loses_responses_first(open_cache).await;

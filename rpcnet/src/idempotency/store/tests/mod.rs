@@ -261,6 +261,17 @@ impl RecordStore for CountingStore {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_store_with_only_the_required_methods_conforms() {
+    super::conformance::check_store(async |window| {
+        let database =
+            redb::Builder::new().create_with_backend(redb::backends::InMemoryBackend::new()).unwrap();
+        let store = super::RedbStore::with_database(Arc::new(database), CacheLimits { window, ..limits() });
+        CountingStore(Arc::new(store.unwrap()), 0.into())
+    })
+    .await;
+}
+
 async fn new_request_and_its_repeat_take_one_claim_each(kind: StoreKind) {
     with_store(kind, "2b7d8f3", limits(), async |store| {
         let store = Arc::new(CountingStore(store, 0.into()));

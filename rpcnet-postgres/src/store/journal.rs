@@ -1,0 +1,89 @@
+//! The journals of unfinished requests.
+//!
+//! Each entry is a row of `records`, for the reasons that `history` gives. An update of the request's own row would fail the commit of
+//! a handler under REPEATABLE READ.
+//!
+//! | column | content |
+//! |---|---|
+//! | `id` | the inverted id of the record, with the index of the entry in the last 16 bits |
+//! | `fingerprint`, `value_fingerprint` | the id and the fingerprint of the record |
+//! | `state`, `response` | `journal`, and the entry |
+//! | `ends_at` | infinity, so that `expire` of each release keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
+
+use rpcnet::store::{RecordId, StoreError};
+use sqlx::Row;
+
+use super::database::Database;
+use crate::{
+    error::DatabaseError,
+    sql::{bytea, uuid},
+};
+
+/// The rows per transaction of the clean-up.
+const CLEAN_UP_BATCH: i64 = 500;
+
+/// True if the entry `j` belongs to the unfinished record `r`. A record that was removed and created again is no rerun, so the entries
+/// of other executions do not belong to it.
+const BELONGS: &str = "r.id = j.fingerprint AND r.fingerprint = j.value_fingerprint AND r.state <> 'responded' \
+    AND (r.is_rerun OR r.fence = j.fence)";
+
+pub(super) async fn append(
+    database: &Database,
+    record: RecordId,
+    fence: u64,
+    index: u16,
+    entry: &[u8],
+) -> Result<(), StoreError> {
+    let schema = &database.schema;
+    let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
+
+    // The lock keeps a rerun from starting before it can read the entry. Later entries are those of a removed record.
+    let statements = format!(
+        "SET LOCAL lock_timeout = '500ms'; \
+         WITH held AS (SELECT * FROM {schema}.records WHERE id = {} AND fence = {fence} AND state <> 'responded' FOR SHARE), \
+         stale AS (DELETE FROM {schema}.records j USING held \
+             WHERE j.id > {id} AND j.id <= {last_id} AND j.state = 'journal' AND j.fence <> held.fence), \
+         added AS (INSERT INTO {schema}.records \
+             SELECT {id}, id, fingerprint, fence, 0, 'infinity', clock_timestamp() + kept_for, kept_for, false, 'journal', {} FROM held \
+             ON CONFLICT (id) DO UPDATE \
+             SET value_fingerprint = excluded.value_fingerprint, fence = excluded.fence, response = excluded.response) \
+         SELECT EXISTS (SELECT FROM held)",
+        uuid(record.to_bits()),
+        bytea(Some(entry)),
+    );
+
+    let is_held = database.run(&statements).await?.try_get(0).map_err(DatabaseError::from)?;
+    if is_held { Ok(()) } else { Err(StoreError::Fenced) }
+}
+
+pub(super) async fn read(database: &Database, record: RecordId) -> Result<Vec<Vec<u8>>, DatabaseError> {
+    let schema = &database.schema;
+    let statement = format!(
+        "SELECT ARRAY(SELECT j.response FROM {schema}.records j JOIN {schema}.records r ON {BELONGS} \
+         WHERE r.id = {} AND j.id BETWEEN {} AND {} ORDER BY j.id)",
+        uuid(record.to_bits()),
+        entry_id(record, 0),
+        entry_id(record, u16::MAX),
+    );
+    Ok(database.run(&statement).await?.try_get(0)?)
+}
+
+/// Removes a batch of the entries whose window has passed, or keeps them for another one if their request is unfinished. Returns whether
+/// more can be due.
+pub(super) async fn clean_up(database: &Database) -> Result<bool, DatabaseError> {
+    let schema = &database.schema;
+    let statements = format!(
+        "SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
+         WITH due AS (SELECT id FROM {schema}.records WHERE check_at = 'infinity' AND state = 'journal' \
+             LIMIT {CLEAN_UP_BATCH} FOR UPDATE SKIP LOCKED), \
+         kept AS (UPDATE {schema}.records j SET check_at = clock_timestamp() + r.kept_for FROM {schema}.records r \
+             WHERE j.id = ANY (ARRAY(TABLE due)) AND {BELONGS} RETURNING j.id), \
+         removed AS (DELETE FROM {schema}.records WHERE id = ANY (ARRAY(TABLE due EXCEPT TABLE kept))) \
+         SELECT count(*) = {CLEAN_UP_BATCH} FROM due"
+    );
+    Ok(database.run(&statements).await?.try_get(0)?)
+}
+
+fn entry_id(record: RecordId, index: u16) -> String {
+    uuid(!record.to_bits() & !u128::from(u16::MAX) | u128::from(index))
+}
