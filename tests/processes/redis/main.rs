@@ -6,4 +6,5 @@ mod data_loss;
 mod deployments;
 mod outages;
 mod payments;
+mod replicas;
 mod workers;

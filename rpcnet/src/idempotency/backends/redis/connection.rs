@@ -12,7 +12,8 @@ use tokio::{sync::OnceCell, time::Instant};
 use super::{
     discovery::{Discovery, Primary},
     location::Location,
-    settings::{RedisSettings, millis},
+    replication::{Replication, SharedWaits},
+    settings::RedisSettings,
 };
 
 /// The minimum time between two attempts to connect, so that a lasting error does not cause a connection per call.
@@ -21,9 +22,7 @@ const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// A connection to the server that accepts writes.
 pub(super) struct RedisConnection {
     discovery: Arc<Discovery>,
-    replicas: usize,
-    /// The timeout of `WAIT`. It is shorter than that of the response.
-    replica_timeout: Duration,
+    replication: Replication,
     current: Mutex<Arc<Generation>>,
 }
 
@@ -31,16 +30,20 @@ pub(super) struct RedisConnection {
 struct Generation {
     not_before: Instant,
     connection: OnceCell<RedisResult<Primary>>,
+    waits: SharedWaits,
 }
 
 impl RedisConnection {
     /// Creates a connection that is opened by its first command.
     pub(super) fn new(location: Location, settings: &RedisSettings) -> Self {
-        let first = Generation { not_before: Instant::now(), connection: OnceCell::new() };
+        let first = Generation {
+            not_before: Instant::now(),
+            connection: OnceCell::new(),
+            waits: SharedWaits::default(),
+        };
         Self {
             discovery: Discovery::new(location, settings),
-            replicas: settings.replicas,
-            replica_timeout: settings.timeout / 2,
+            replication: Replication::new(settings),
             current: Mutex::new(Arc::new(first)),
         }
     }
@@ -87,28 +90,11 @@ impl RedisConnection {
             self.replace(&generation);
         })?;
 
-        self.wait_for_replicas(&mut connection).await.inspect_err(|_| {
+        generation.waits.confirm(self.replication, &mut connection).await.inspect_err(|_| {
             *may_have_run = true;
             self.replace(&generation);
         })?;
         Ok(reply)
-    }
-
-    /// Waits until the replicas have all writes of this connection, and all earlier ones. A replay needs this too: its record can
-    /// be so new that a failover would lose it.
-    async fn wait_for_replicas(&self, connection: &mut MultiplexedConnection) -> RedisResult<()> {
-        if self.replicas == 0 {
-            return Ok(());
-        }
-
-        let mut wait = redis::cmd("WAIT");
-        let confirmed: usize =
-            wait.arg(self.replicas).arg(millis(self.replica_timeout)).query_async(connection).await?;
-        if confirmed < self.replicas {
-            let detail = format!("{confirmed} of {} (`RedisSettings::replicas`)", self.replicas);
-            return Err((ErrorKind::Client, "too few replicas have confirmed the operation", detail).into());
-        }
-        Ok(())
     }
 
     fn current(&self) -> Arc<Generation> {
@@ -130,7 +116,11 @@ impl RedisConnection {
         let mut current = self.current.lock();
         if Arc::ptr_eq(&current, failed) {
             let not_before = (failed.not_before + CONNECT_INTERVAL_MIN).max(Instant::now());
-            *current = Arc::new(Generation { not_before, connection: OnceCell::new() });
+            *current = Arc::new(Generation {
+                not_before,
+                connection: OnceCell::new(),
+                waits: SharedWaits::default(),
+            });
         }
     }
 }

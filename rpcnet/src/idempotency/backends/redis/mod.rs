@@ -5,6 +5,7 @@ mod discovery;
 mod durability;
 mod location;
 mod lost_claims;
+mod replication;
 mod reply;
 mod script;
 mod sentinels;
