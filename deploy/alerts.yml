@@ -127,6 +127,16 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} cannot use its {{ $labels.store }} store, and rejects keyed calls
 
+      - alert: RpcNetStoreAlmostFull
+        # An idle store keeps expired records, which new calls replace.
+        expr: >
+          rpc_store_fill_ratio{job=~"rpcnet.*"} >= 0.95
+          unless ignoring (limit) rpc_store_oldest_response_age_seconds > rpc_store_window_seconds + 10
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The {{ $labels.store }} store of {{ $labels.instance }} needs a higher {{ $labels.limit }}; the log has the value
+
       - alert: RpcNetCertificateExpiring
         expr: rpc_certificate_expiry_timestamp_seconds{job=~"rpcnet.*"} - time() < 7 * 86400
         for: 5m

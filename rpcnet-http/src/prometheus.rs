@@ -71,6 +71,7 @@ pub(crate) async fn render(process: &Process) -> String {
         out.server(server.load());
         out.methods(&server.load().methods());
         out.store(server.keyed_gauge());
+        out.records(server.keyed_gauge());
     }
     if let Some(node) = process.node.get().filter(|node| node.has_gossip()) {
         out.membership(node, &node.members().await);
@@ -202,8 +203,30 @@ impl Exposition {
             "operations of the store that have failed",
             health.failed_operations,
         );
-        if let Some(stats) = keyed.stats() {
-            sample("rpc_store_records", "records of keyed calls in the store", stats.entries as u64);
+    }
+
+    fn records(&mut self, keyed: &KeyedCallMonitor) {
+        let Some(stats) = keyed.stats() else { return };
+        let kind = keyed.store_health().map_or("memory", |health| health.kind);
+        let mut sample = |name, help, value: f64| self.labelled(name, help, "store", [(kind, value)]);
+
+        sample("rpc_store_records", "records of keyed calls in the store", stats.entries as f64);
+        let Some(limits) = stats.limits() else { return };
+        sample(
+            "rpc_store_window_seconds",
+            "time for which the store should keep a record",
+            limits.window.as_secs_f64(),
+        );
+        sample(
+            "rpc_store_oldest_response_age_seconds",
+            "age of the response that the store discards next",
+            stats.oldest_response_age.unwrap_or_default().as_secs_f64(),
+        );
+
+        let name = "rpc_store_fill_ratio";
+        self.describe(name, "gauge", "used part of a limit of the store");
+        for (limit, fill) in [("entries_max", stats.entries_fill()), ("bytes_max", stats.bytes_fill())] {
+            self.sample(name, &[("store", kind), ("limit", limit)], fill.unwrap_or_default());
         }
     }
 

@@ -5,7 +5,7 @@
 
 use rpcnet::{
     Code, Executed, Reason, Status,
-    private::{Failure, FailureKind},
+    private::{Failure, FailureKind, Sentence},
 };
 
 use crate::{
@@ -26,6 +26,9 @@ pub(crate) struct Verdict {
     pub(crate) is_penalized: bool,
     /// Whether the failure counts for the pressure and the load balancing of its method.
     pub(crate) is_overload: bool,
+    /// Whether that overload is a lack of room for records. The worker still replays, so the client must not throttle its calls, and
+    /// `retry_after` is no estimate but the time until a record expires.
+    pub(crate) lacks_records: bool,
     /// The effect on the endpoint of the worker.
     pub(crate) fault: Option<Fault>,
 }
@@ -69,6 +72,7 @@ impl Verdict {
         health: Ending::Unrelated,
         is_penalized: false,
         is_overload: false,
+        lacks_records: false,
         fault: None,
     };
     /// The worker does not accept this call.
@@ -126,9 +130,12 @@ impl Verdict {
             }
             (Reason::MessageTooLarge, false) => Self::REFUSED,
 
-            (Reason::Overloaded, false) => {
-                Self { health: Ending::Overloaded, is_overload: true, ..Self::REJECTED }
-            }
+            (Reason::Overloaded, false) => Self {
+                health: Ending::Overloaded,
+                is_overload: true,
+                lacks_records: Sentence::RecordsFull.is_in(status),
+                ..Self::REJECTED
+            },
             // During a network partition, the client may also reach workers of the majority, which accept writes.
             (QUORUM_LOST, false) => Self::REJECTED,
             // The worker shares its records, so each other worker can tell whether an earlier attempt has run.
@@ -251,7 +258,7 @@ mod tests {
     ";
 
     fn describe(status: &Status) -> String {
-        let Verdict { retry, cost, health, is_penalized, is_overload, fault } = Verdict::of(status);
+        let Verdict { retry, cost, health, is_penalized, is_overload, fault, .. } = Verdict::of(status);
         let at_stream_end = Verdict::of_stream_end(status);
         assert_eq!(at_stream_end.health, health);
 

@@ -12,7 +12,7 @@ mod tests;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
-use rpcnet::{ServerHandle, ServerLoad};
+use rpcnet::{KeyedCallStats, ServerHandle, ServerLoad};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -254,8 +254,37 @@ pub struct ServerStatus {
     pub saturated_seconds: Option<f64>,
     /// Whether the store of keyed calls has failed its last check. Its error is only in the log, because it can name hosts.
     pub is_store_failing: bool,
+    /// `Some` if the records of keyed calls have almost reached a limit. `None` for releases before 0.2.4.
+    #[serde(default)]
+    pub full_store: Option<FullStore>,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
+}
+
+/// A limit that the records of keyed calls have almost reached.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FullStore {
+    /// The name of the limit.
+    pub setting: String,
+    /// Its used part.
+    pub fill: f64,
+    /// The age of the response that is discarded next.
+    pub oldest_response_seconds: u64,
+    /// The time for which the store should keep it.
+    pub window_seconds: u64,
+}
+
+impl FullStore {
+    fn of(stats: KeyedCallStats) -> Option<Self> {
+        let (setting, fill) = stats.full_limit()?;
+        Some(Self {
+            setting: setting.to_owned(),
+            fill,
+            oldest_response_seconds: stats.oldest_response_age.unwrap_or_default().as_secs(),
+            window_seconds: stats.limits()?.window.as_secs(),
+        })
+    }
 }
 
 /// The queue of one method. [`rpcnet::MethodLoad`] describes the fields.
@@ -313,6 +342,7 @@ impl ServerStatus {
                 .keyed_gauge()
                 .store_health()
                 .is_some_and(|health| health.error.is_some()),
+            full_store: server.keyed_gauge().stats().and_then(FullStore::of),
             ..Self::without_server()
         }
     }

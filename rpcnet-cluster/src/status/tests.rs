@@ -160,6 +160,18 @@ fn a_status_can_lack_the_queues_and_have_unknown_fields() {
 }
 
 #[test]
+fn a_full_store_is_a_problem() {
+    let full = super::FullStore {
+        setting: "bytes_max".into(),
+        fill: 1.0,
+        oldest_response_seconds: 81,
+        window_seconds: 300,
+    };
+    let server = ServerStatus { full_store: Some(full), ..ServerStatus::default() };
+    assert_eq!(kinds(&Evidence { server: Some(server), ..Evidence::default() }), ["full_store"]);
+}
+
+#[test]
 fn a_failing_store_is_a_problem() {
     let server = ServerStatus { is_store_failing: true, ..ServerStatus::default() };
     assert_eq!(kinds(&Evidence { server: Some(server), ..Evidence::default() }), ["store"]);

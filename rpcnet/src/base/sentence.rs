@@ -21,6 +21,8 @@ pub enum Sentence {
     Starting,
     /// A port has another protocol.
     NotThisProtocol,
+    /// An `Overloaded` server lacks room for the record of a new request. It still replays the other ones.
+    RecordsFull,
 }
 
 impl Sentence {
@@ -32,6 +34,7 @@ impl Sentence {
             Self::NotJoined => "has not joined its cluster",
             Self::Starting => "is starting",
             Self::NotThisProtocol => "does not speak the RpcNet protocol",
+            Self::RecordsFull => "request records",
         }
     }
 
@@ -53,7 +56,7 @@ mod tests {
 
     #[test]
     fn the_sentences_are_fixed() {
-        let all = [RunsAtPort, NotKeyed, OtherCluster, NotJoined, Starting, NotThisProtocol];
+        let all = [RunsAtPort, NotKeyed, OtherCluster, NotJoined, Starting, NotThisProtocol, RecordsFull];
         let lines = all.map(|sentence| format!("{sentence:?}: {sentence}\n"));
         assert_eq!(lines.concat(), include_str!("../../fixtures/sentences.txt"));
     }

@@ -56,7 +56,10 @@ pub(super) fn record_failure(
         if verdict.was_sent() {
             record.exists = true;
             // The throttle fails calls at once, which uses up the input of a batch job. It therefore counts only early rejections.
-            record.pressure.throttle.handle_ended(now, verdict.is_overload && is_early);
+            record
+                .pressure
+                .throttle
+                .handle_ended(now, verdict.is_overload && !verdict.lacks_records && is_early);
         }
         if verdict.is_overload {
             record.pressure.handle_rejected(now, attempt.endpoint.instance(), call.request.flow());

@@ -341,7 +341,7 @@ impl RetrySchedule {
     fn handle_sent_failure(
         &mut self,
         now: Instant,
-        AttemptFailure { retry_after, is_retry_free, .. }: AttemptFailure,
+        AttemptFailure { verdict, retry_after, is_retry_free, .. }: AttemptFailure,
         budget: &mut Budget,
         random: f64,
     ) {
@@ -350,7 +350,10 @@ impl RetrySchedule {
         let delay = self.policy.backoff.delay(self.sent_failures, random);
         self.sent_failures += 1;
         self.not_before.untried_worker = if self.sent_failures == 1 { now } else { now + delay };
-        self.not_before.tried_worker = now + Backoff::apply_retry_after(delay, retry_after);
+        self.not_before.tried_worker = match retry_after {
+            Some(until_room) if verdict.lacks_records => add_clamped(now, until_room.max(delay)),
+            _ => now + Backoff::apply_retry_after(delay, retry_after),
+        };
         if self.sent_failures >= self.policy.attempts_max {
             self.stop(GiveUpReason::AttemptsExhausted);
         } else if self.in_flight == 0 && now < self.deadline && !is_retry_free && !budget.withdraw(now) {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use rpcnet::{Identity, metrics::OTHER_METHOD, private::LIMITS_VARIABLE, transport::IdentityPattern};
 
 use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names};
+use crate::status::FullStore;
 
 /// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
 const APP_ERROR_SHARE_MAX: f64 = 0.5;
@@ -16,6 +17,9 @@ const CERTIFICATE_SECONDS_MIN: i64 = 7 * 86_400;
 const QUEUED_CALLS_MIN: usize = 8;
 
 const OVERLOAD_FIX: &str = "add workers, or add capacity to what the handler waits for";
+
+const FULL_STORE_FIX: &str =
+    "raise the limit of its records in `RPCNET_STORE`; its log has the setting and the value";
 
 const SERVICE_FIX: &str = "add its services to its server: `.service(OrdersServer::new(…))`";
 
@@ -56,6 +60,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
                 "read the error of the store in its log",
             )
         }));
+        problems.extend(server.full_store.as_ref().map(full_store_problem));
         problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
     }
     problems
@@ -77,6 +82,16 @@ impl Evidence {
         let names = methods.clone().map(|(method, _)| method.clone()).collect();
         (names, CallSummary::total(methods.map(|(_, calls)| calls)))
     }
+}
+
+fn full_store_problem(
+    FullStore { setting, fill, oldest_response_seconds, window_seconds }: &FullStore,
+) -> Problem {
+    let text = format!(
+        "has filled {:.0} % of `{setting}` with the keyed calls of {oldest_response_seconds} s, and its window is {window_seconds} s",
+        fill.min(1.0) * 100.0
+    );
+    Problem::warning("full_store", text, FULL_STORE_FIX)
 }
 
 fn probe_problem(evidence: &Evidence) -> Option<Problem> {
@@ -197,6 +212,13 @@ pub(in crate::status) fn failing_method(
         "UNAVAILABLE" => "check with `rpcnet members` that the workers of the method run and are ready",
         "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
             "correct its `allow` rules, or the credentials of its clients"
+        }
+        "RESOURCE_EXHAUSTED"
+            if server
+                .and_then(|server| server.full_store.as_ref())
+                .is_some_and(|full| full.setting == "entries_max") =>
+        {
+            FULL_STORE_FIX
         }
         "RESOURCE_EXHAUSTED" => "add workers, or raise the limit that the error of a call names",
         "DEADLINE_EXCEEDED" | "CANCELLED" => {

@@ -16,7 +16,10 @@ use super::{
     notes::Move,
 };
 use crate::{
-    base::{Executed, Handover, MethodId, Reason, ResponseKind, Status, time::saturating_add},
+    base::{
+        Executed, Handover, MethodId, Reason, ResponseKind, Sentence::RecordsFull, Status,
+        time::saturating_add,
+    },
     call::Response,
     idempotency::{
         interface::ClaimResult,
@@ -92,8 +95,9 @@ impl Alias {
         let note = self.as_note(now, record);
 
         let mut added = state.aliases.handle_query(now, note);
-        if added.is_err() && self.handovers.records.limits.when_full == WhenFull::BestEffort {
-            state.aliases.make_room(&note);
+        let is_best_effort = self.handovers.records.limits.when_full == WhenFull::BestEffort;
+        // The share of the caller can have shrunk by more than one.
+        while added.is_err() && is_best_effort && state.aliases.make_room(&note) {
             added = state.aliases.handle_query(now, note);
         }
         added.map(|()| true).map_err(|_| no_room_for_alias(self.request_id))
@@ -130,8 +134,8 @@ impl Alias {
 
 fn no_room_for_alias(id: uuid::Uuid) -> Status {
     let message = format!(
-        "call rejected: this worker has no room to record request {id} for the other workers (limits: `CacheLimits::entries_max`, \
-         `caller_percent`); retry later with the same request id"
+        "call rejected: this worker has no room among its {RecordsFull} to show request {id} to the other workers (limits: \
+         `CacheLimits::entries_max`, `caller_percent`); retry later with the same request id"
     );
     Status::new(Reason::Overloaded, Executed::No, message)
 }

@@ -11,7 +11,10 @@ use uuid::Uuid;
 
 use super::notes::{Move, NoteLimit, NoteTable};
 use crate::{
-    base::{Executed, Handover, HandoverNote, HandoverTerms, Reason, Status, time::saturating_add},
+    base::{
+        Executed, Handover, HandoverNote, HandoverTerms, Reason, Sentence::RecordsFull, Status,
+        time::saturating_add,
+    },
     idempotency::{
         interface::RecordState,
         request::{
@@ -190,11 +193,10 @@ impl Handovers {
 fn not_noted(id: Uuid, limit: NoteLimit) -> Status {
     let problem = match limit {
         NoteLimit::Targets => format!("was already offered to {} workers", HandoverNote::TARGETS_MAX),
-        NoteLimit::Notes => {
-            "cannot leave this worker, which has no room for more notes (limits: `CacheLimits::entries_max`, \
-                             `caller_percent`)"
-                .to_owned()
-        }
+        NoteLimit::Notes => format!(
+            "cannot leave this worker, which has no room for more notes beside its {RecordsFull} (limits: `CacheLimits::entries_max`, \
+             `caller_percent`)"
+        ),
     };
     let message = format!(
         "call rejected: request {id} {problem}; retry with the same request id when `CacheLimits::window` has passed"

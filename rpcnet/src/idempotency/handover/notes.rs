@@ -92,14 +92,13 @@ impl NoteTable {
     }
 
     /// Makes room for a note by removing the one that expires first: of its own caller, if that has used up its share. Only for
-    /// aliases, whose records are removed in the same way.
-    pub(super) fn make_room(&mut self, moved: &Move) {
-        let share = self.limits.caller_share(self.limits.entries_max);
-        let own = self.by_caller.get(&moved.caller).filter(|own| own.len() >= share);
+    /// aliases, whose records are removed in the same way. Returns false if there is none.
+    pub(super) fn make_room(&mut self, moved: &Move) -> bool {
+        let own = self.by_caller.get(&moved.caller).filter(|own| own.len() >= self.share(own.len()));
 
-        if let Some(&(_, oldest)) = own.unwrap_or(&self.by_expiry).first() {
-            self.remove(oldest);
-        }
+        let Some(&(_, oldest)) = own.unwrap_or(&self.by_expiry).first() else { return false };
+        self.remove(oldest);
+        true
     }
 
     /// Records that requests without a note here can have records on other servers until this time.
@@ -124,7 +123,7 @@ impl NoteTable {
             return false;
         };
 
-        let has_room = self.notes.len() < self.limits.caller_share(self.limits.entries_max) / 2;
+        let has_room = self.notes.len() < self.limits.caller_entries_max(0) / 2;
         has_room && self.notes.get(&record).is_none_or(|note| note.queried_at < backlog.start)
     }
 
@@ -164,7 +163,12 @@ impl NoteTable {
         let count = self.by_caller.get(&moved.caller).map_or(0, BTreeSet::len);
 
         let max = self.limits.entries_max;
-        self.notes.len() < max / divisor && count < self.limits.caller_share(max) / divisor
+        self.notes.len() < max / divisor && count < self.share(count) / divisor
+    }
+
+    /// Returns the number of notes that a caller with `held` of them may have.
+    fn share(&self, held: usize) -> usize {
+        self.limits.caller_entries_max(self.notes.len() - held)
     }
 
     fn remove_expired(&mut self, now: Instant) {

@@ -8,6 +8,7 @@ mod lease;
 mod monitor;
 mod pending_claim;
 mod records;
+mod room_forecast;
 mod running_request;
 pub(super) mod statuses;
 mod store_health;

@@ -20,11 +20,7 @@ impl KeyedCallMonitor {
     /// Returns `None` before the server starts to serve, after it has stopped, and if its [store](crate::store) does
     /// not provide them.
     pub fn stats(&self) -> Option<KeyedCallStats> {
-        let records = self.0.get()?.upgrade()?;
-        match &records.store {
-            Some(store) => store.stats(),
-            None => Some(records.stats(tokio::time::Instant::now().into_std())),
-        }
+        self.0.get()?.upgrade()?.stats(tokio::time::Instant::now().into_std())
     }
 
     /// Returns whether the server serves, and has records that other servers cannot read. For `rpcnet-http`.

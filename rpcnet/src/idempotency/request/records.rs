@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::{
     call::{AttachedResult, KeyedCall},
+    room_forecast::{RoomForecast, Shortage},
     statuses,
     store_health::HealthTracker,
 };
@@ -26,7 +27,7 @@ use crate::{
         interface::{Claim, ClaimResult, RecordState, RecordStore},
         values::{
             CacheLimits, Fingerprints, HashSecret, KeyedCallStats, RecordId, RequestKey, RequestOutcome,
-            StoreError,
+            StoreError, WhenFull,
         },
     },
 };
@@ -58,6 +59,7 @@ pub(crate) struct Records {
     pub(crate) limits: CacheLimits,
     pub(crate) started_at: Instant,
     has_warned: AtomicBool,
+    forecast: Mutex<RoomForecast>,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,7 @@ impl Records {
             secret: HashSecret::random(),
             limits,
             started_at: now,
+            forecast: Mutex::default(),
             has_warned: AtomicBool::new(false),
         })
     }
@@ -102,11 +105,17 @@ impl Records {
         self.store.as_ref().is_some_and(|store| store.renew_interval().is_some())
     }
 
-    /// Checks the health of the store while the future is polled.
+    /// Checks the health and the room of the store while the future is polled.
     pub(crate) async fn monitor_store(&self) -> std::convert::Infallible {
-        match &self.store {
-            Some(store) => self.store_health.check_periodically(store).await,
-            None => std::future::pending().await,
+        let Some(store) = &self.store else { return std::future::pending().await };
+
+        // The numbers of a custom store have no limits, and can be costly.
+        let has_limits = matches!(store.kind(), "redb" | "redis");
+        loop {
+            self.store_health.check_when_due(store).await;
+            if has_limits && let Some(stats) = store.stats() {
+                self.check_room(now(), &stats);
+            }
         }
     }
 
@@ -134,11 +143,35 @@ impl Records {
         self.secret().records_id()
     }
 
-    pub(crate) fn stats(&self, now: Instant) -> KeyedCallStats {
-        let state = self.state.lock();
-        let table = &state.table;
-        let effective_window = table.effective_window(now);
-        KeyedCallStats { entries: table.len(), response_bytes: table.response_bytes(), effective_window }
+    pub(crate) fn stats(&self, now: Instant) -> Option<KeyedCallStats> {
+        match &self.store {
+            Some(store) => store.stats(),
+            None => Some(self.state.lock().table.stats(now)),
+        }
+    }
+
+    /// Logs each limit that the recent calls will reach.
+    fn check_room(&self, now: Instant, stats: &KeyedCallStats) {
+        let [entries, bytes] = self.forecast.lock().handle_stats(now, stats);
+        let Some(limits) = stats.limits() else { return };
+
+        let without_records = match limits.when_full {
+            WhenFull::Strict => "new keyed calls are rejected",
+            WhenFull::BestEffort => "records are removed early, and their requests can run twice",
+        };
+        let without_bytes = "retries get `AlreadyCompleted` instead of their response";
+
+        for (shortage, consequence) in [(entries, without_records), (bytes, without_bytes)] {
+            let Some(Shortage { setting, limit, needed, per_second }) = shortage else { continue };
+            tracing::warn!(
+                limit,
+                per_second,
+                window = ?limits.window,
+                caller_percent = limits.has_fixed_shares().then_some(limits.caller_percent),
+                "the records of keyed calls are running out of room; at the limit, {consequence}: set `{setting}={needed}` in the URL of \
+                 the store or in `CacheLimits`"
+            );
+        }
     }
 
     pub(crate) fn keyed_lookup(&self, call: &KeyedCall<'_>) -> KeyedLookup {
@@ -289,7 +322,12 @@ impl Records {
             state.table.finish(now, record, outcome);
         }
         let waiters = state.waiters.remove(&record).unwrap_or_default();
+        let stats = state.table.needs_forecast().then(|| state.table.stats(now));
         drop(state);
+
+        if let Some(stats) = stats {
+            self.check_room(now, &stats);
+        }
         for waiter in waiters {
             // Sending fails if the caller has disconnected.
             let _ = waiter.send(result.clone());

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{call::SharedResult, store_health::CHECK_INTERVAL};
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, Sentence::RecordsFull, Status},
     idempotency::{
         interface::ClaimResult,
         values::{CacheLimits, StoreError},
@@ -79,29 +79,29 @@ pub(crate) fn request_id_reused(id: Uuid) -> Status {
 
 fn overloaded(limits: &CacheLimits, caller_limit_reached: bool, retry_after: Duration) -> Status {
     let CacheLimits { entries_max, caller_percent, .. } = limits;
-    let limit = if caller_limit_reached {
-        format!(
-            "this caller has used its {caller_percent}% of {entries_max} request records (limit: `CacheLimits::caller_percent`)"
-        )
-    } else {
-        format!("all {entries_max} request records are in use (limit: `CacheLimits::entries_max`)")
+    let limit = match (caller_limit_reached, limits.has_fixed_shares()) {
+        (true, true) => format!(
+            "this caller has used its {caller_percent}% of {entries_max} {RecordsFull} (limit: `CacheLimits::caller_percent`)"
+        ),
+        (true, false) => format!(
+            "this caller has used its share of {entries_max} {RecordsFull} (limit: `CacheLimits::entries_max`)"
+        ),
+        (false, _) => {
+            format!("all {entries_max} {RecordsFull} are in use (limit: `CacheLimits::entries_max`)")
+        }
     };
     records_full(&limit, retry_after)
 }
 
 /// Rejects a call because its store has no room for a record. The limits are those of the store, not of the server.
 fn store_full(caller_limit_reached: bool, retry_after: Duration) -> Status {
-    records_full(
-        match caller_limit_reached {
-            true => {
-                "this caller has used its share of the request store (limit: `caller_percent` in the limits of the store)"
-            }
-            false => {
-                "all records of the request store are in use (limit: `entries_max` in the limits of the store)"
-            }
-        },
-        retry_after,
-    )
+    let limit = match caller_limit_reached {
+        true => format!(
+            "this caller has used its share of the {RecordsFull} (limits: `entries_max` and `caller_percent` of the store)"
+        ),
+        false => format!("all {RecordsFull} are in use (limit: `entries_max` in the limits of the store)"),
+    };
+    records_full(&limit, retry_after)
 }
 
 fn records_full(limit: &str, retry_after: Duration) -> Status {

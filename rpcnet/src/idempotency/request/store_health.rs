@@ -1,6 +1,6 @@
 //! The health of a server's store, from periodic checks and from the results of its operations.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -104,28 +104,26 @@ impl HealthTracker {
         (is_stalling || has_stalled) && found_at.elapsed() < 2 * recovery
     }
 
-    /// Checks the store while the future is polled, and logs each change of the result.
-    pub(crate) async fn check_periodically(&self, store: &Arc<dyn RecordStore>) -> Infallible {
-        loop {
-            let due_at = Instant::now() + check_interval(&**store);
-            self.0.lock().check_due_at = Some(due_at);
-            tokio::time::sleep_until(due_at).await;
+    /// Waits for the next check of the store, makes it, and logs a change of the result.
+    pub(crate) async fn check_when_due(&self, store: &Arc<dyn RecordStore>) {
+        let due_at = Instant::now() + check_interval(&**store);
+        self.0.lock().check_due_at = Some(due_at);
+        tokio::time::sleep_until(due_at).await;
 
-            let checked = tokio::time::timeout(CHECK_TIMEOUT, store.check_health()).await;
-            let error = checked.unwrap_or_else(|elapsed| Err(StoreError::unavailable(elapsed))).err();
-            if error.is_some() || is_slow(&**store, due_at) {
-                self.0.lock().stalled_at = Some(Instant::now());
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, store.check_health()).await;
+        let error = checked.unwrap_or_else(|elapsed| Err(StoreError::unavailable(elapsed))).err();
+        if error.is_some() || is_slow(&**store, due_at) {
+            self.0.lock().stalled_at = Some(Instant::now());
+        }
+
+        let previous = std::mem::replace(&mut self.0.lock().failed_check, error.clone());
+
+        match (previous, error) {
+            (None, Some(error)) => {
+                tracing::warn!(store = store.kind(), %error, "the request store is unhealthy");
             }
-
-            let previous = std::mem::replace(&mut self.0.lock().failed_check, error.clone());
-
-            match (previous, error) {
-                (None, Some(error)) => {
-                    tracing::warn!(store = store.kind(), %error, "the request store is unhealthy");
-                }
-                (Some(_), None) => tracing::info!(store = store.kind(), "the request store has recovered"),
-                _ => {}
-            }
+            (Some(_), None) => tracing::info!(store = store.kind(), "the request store has recovered"),
+            _ => {}
         }
     }
 }

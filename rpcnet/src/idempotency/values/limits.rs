@@ -2,6 +2,15 @@
 
 use std::time::Duration;
 
+/// By default, a caller may use this share of the records that the other callers leave, in percent.
+///
+/// This is the dynamic threshold of `base::reserve`, but within the limit. A caller is refused only if it holds four times the free room,
+/// so the largest one is refused first, and each greedy one leaves a fifth to the next.
+const OPEN_PERCENT: u8 = 80;
+
+/// With [`WhenFull::BestEffort`], a caller below this share of all records, in percent, never loses its own newer records first.
+const BEST_EFFORT_PERCENT_MIN: u8 = 25;
+
 /// The behavior for new keyed calls when the limit of records is reached.
 ///
 /// ```
@@ -33,10 +42,10 @@ pub enum WhenFull {
 /// | setting | default | reason |
 /// |---|---|---|
 /// | [`window`](Self::window) | 5 min | longer than callers usually keep retrying |
-/// | [`entries_max`](Self::entries_max) | 1 000 000 | enough for 3 300 keyed calls per second and a window of 5 min, in at most 100 MB |
-/// | [`bytes_max`](Self::bytes_max) | 64 MiB | limits the memory of all responses |
+/// | [`entries_max`](Self::entries_max) | 1 000 000 | enough for 2 600 keyed calls per second of one caller and a window of 5 min, in at most 100 MB |
+/// | [`bytes_max`](Self::bytes_max) | 64 MiB | enough for 200 responses of 1 KB per second |
 /// | [`response_bytes_max`](Self::response_bytes_max) | 1 MiB | a few large responses cannot displace all others |
-/// | [`caller_percent`](Self::caller_percent) | 25 | a single caller cannot fill the table: it can make 830 keyed calls per second |
+/// | [`caller_percent`](Self::caller_percent) | [automatic](Self::CALLER_PERCENT_AUTOMATIC) | one caller can use most of the room, but cannot lock out the other callers |
 /// | [`when_full`](Self::when_full) | [`Strict`](WhenFull::Strict) | without its record, a payment could be made twice |
 ///
 /// In memory, a record takes less than 100 bytes plus the response. When the responses exceed a limit, the oldest are
@@ -67,10 +76,10 @@ pub struct CacheLimits {
     /// The maximum size of one recorded response. A larger one is sent to the caller but not recorded: a repeat gets
     /// `AlreadyCompleted`.
     pub response_bytes_max: usize,
-    /// The share of `entries_max` and `bytes_max` that one caller may use, in percent.
+    /// The share of `entries_max` and `bytes_max` that one caller may use, in percent. A value up to 100 is a hard limit.
     ///
     /// All callers without an identity together count as one caller, so that they cannot prevent the calls of
-    /// authenticated ones. Set 100 if the server authenticates no callers.
+    /// authenticated ones.
     pub caller_percent: u8,
     /// The behavior for new keyed calls when `entries_max` or the share of the caller is reached.
     pub when_full: WhenFull,
@@ -83,21 +92,56 @@ impl Default for CacheLimits {
             entries_max: 1_000_000,
             bytes_max: 64 << 20,
             response_bytes_max: 1 << 20,
-            caller_percent: 25,
+            caller_percent: Self::CALLER_PERCENT_AUTOMATIC,
             when_full: WhenFull::Strict,
         }
     }
 }
 
 impl CacheLimits {
-    /// Returns the part of `total` that one caller may use, rounded up.
-    pub(crate) fn caller_share(&self, total: usize) -> usize {
-        let percent = usize::from(self.caller_percent.min(100));
-        total / 100 * percent + (total % 100 * percent).div_ceil(100)
+    /// The default of [`caller_percent`](Self::caller_percent): a caller may use 80 % of the records that the other callers leave,
+    /// and all free bytes.
+    pub const CALLER_PERCENT_AUTOMATIC: u8 = u8::MAX;
+
+    pub(crate) fn has_fixed_shares(&self) -> bool {
+        self.caller_percent != Self::CALLER_PERCENT_AUTOMATIC
+    }
+
+    /// Returns the number of records that a caller may have while the other callers have `of_others`.
+    pub(crate) fn caller_entries_max(&self, of_others: usize) -> usize {
+        if self.has_fixed_shares() {
+            return percent_of(self.entries_max, self.caller_percent);
+        }
+
+        let left = self.entries_max.saturating_sub(of_others);
+        let share_min = match self.when_full {
+            WhenFull::Strict => 1,
+            WhenFull::BestEffort => percent_of(self.entries_max, BEST_EFFORT_PERCENT_MIN),
+        };
+        (left - percent_of(left, 100 - OPEN_PERCENT)).max(share_min)
+    }
+
+    /// Returns how many of its own records a caller must give up for a new one, if it has `held` of all `entries`.
+    ///
+    /// A share shrinks when other callers grow. A caller above it gives up two, so that it shrinks too.
+    pub(crate) fn own_records_to_remove(&self, held: usize, entries: usize) -> usize {
+        let share = self.caller_entries_max(entries.saturating_sub(held));
+        if held == 0 || share >= self.entries_max { 0 } else { (held + 1).saturating_sub(share).min(2) }
+    }
+
+    /// Returns the size of the responses that one caller may have. They need no reserve, because the largest caller loses them first.
+    pub(crate) fn caller_bytes_max(&self) -> usize {
+        percent_of(self.bytes_max, self.caller_percent)
     }
 
     /// Returns the maximum size of a response that is recorded.
     pub(crate) fn stored_response_bytes_max(&self) -> usize {
-        self.response_bytes_max.min(self.caller_share(self.bytes_max))
+        self.response_bytes_max.min(self.caller_bytes_max())
     }
+}
+
+/// Rounds up. More than 100 % count as 100 %.
+fn percent_of(total: usize, percent: u8) -> usize {
+    let percent = usize::from(percent.min(100));
+    total / 100 * percent + (total % 100 * percent).div_ceil(100)
 }

@@ -7,6 +7,7 @@ const PURE_PATHS: &[&str] = &[
     "rpcnet/src/idempotency/backends/table/",
     "rpcnet/src/client/resume/schedule.rs",
     "rpcnet/src/idempotency/handover/notes.rs",
+    "rpcnet/src/idempotency/request/room_forecast.rs",
     "rpcnet/src/server/admission/scheduler/",
     "rpcnet/src/server/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redb::ReadableTable as _;
 
 use super::{
-    tables::{RecordRow, RedbError, STATE_RESPONDED, STATE_RESPONSE_DISCARDED},
+    tables::{LargestCallers, RecordRow, RedbError, STATE_RESPONDED, STATE_RESPONSE_DISCARDED},
     transaction::{RecordTransaction, millis},
 };
 use crate::idempotency::{interface::ClaimResult, values::WhenFull};
@@ -18,7 +18,7 @@ impl RecordTransaction<'_> {
     /// Discards responses until the limits hold: first the oldest of this caller, then the oldest of the caller with
     /// the most bytes.
     pub(super) fn enforce_response_limits(&mut self, caller: u64) -> Result<(), RedbError> {
-        let share = self.limits.caller_share(self.limits.bytes_max) as u64;
+        let share = self.limits.caller_bytes_max() as u64;
         while self.caller_usage(caller)?.1 > share {
             self.discard_oldest_response(caller)?;
         }
@@ -35,6 +35,7 @@ impl RecordTransaction<'_> {
         let record = oldest.map(|(key, _)| key.value().2).ok_or_else(RedbError::inconsistent)?;
         let mut row = self.row(record)?.ok_or_else(RedbError::inconsistent)?;
         self.remove_response(record, &row)?;
+        self.header.discarded_until = self.header.discarded_until.max(row.ended_at);
         (row.state, row.response) = (STATE_RESPONSE_DISCARDED, Vec::new());
         self.records.insert(record, row.into_stored())?;
         Ok(())
@@ -52,18 +53,38 @@ impl RecordTransaction<'_> {
     /// Makes room for one more record, within the share of its caller and within the total. Returns `Some` if this is
     /// not possible.
     pub(super) fn make_room(&mut self, caller: u64) -> Result<Option<ClaimResult>, RedbError> {
-        let share = self.limits.caller_share(self.limits.entries_max);
-        if share < self.limits.entries_max && self.caller_usage(caller)?.0 >= share as u64 {
-            let own_range = (caller, 0, 0)..=(caller, u64::MAX, u128::MAX);
-            let oldest = self.ended_by_caller.range(own_range)?.next().transpose()?;
-            let oldest = oldest.map(|(key, _)| key.value()).map(|(_, ended, record)| (ended, record));
-            return self.evict_oldest(oldest, true);
+        let (held, _) = self.caller_usage(caller)?;
+
+        match self.limits.own_records_to_remove(held as usize, self.header.entries as usize) {
+            0 if self.header.entries < self.limits.entries_max as u64 => Ok(None),
+            0 => {
+                let oldest = self.ended.first()?.map(|(key, _)| key.value());
+                self.evict_oldest(oldest, false)
+            }
+            count => {
+                let full = self.evict_oldest(self.oldest_of(caller)?, true)?;
+                if count > 1 {
+                    self.evict_oldest(self.oldest_of(caller)?, true)?;
+                }
+                Ok(full)
+            }
         }
-        if self.header.entries < self.limits.entries_max as u64 {
-            return Ok(None);
-        }
-        let oldest = self.ended.first()?.map(|(key, _)| key.value());
-        self.evict_oldest(oldest, false)
+    }
+
+    /// Returns the end time and the id of a caller's oldest record.
+    fn oldest_of(&self, caller: u64) -> Result<Option<(u64, u128)>, RedbError> {
+        let oldest =
+            self.ended_by_caller.range((caller, 0, 0)..=(caller, u64::MAX, u128::MAX))?.next().transpose()?;
+        Ok(oldest.map(|(key, _)| key.value()).map(|(_, ended, record)| (ended, record)))
+    }
+
+    pub(super) fn largest_callers(&self) -> Result<LargestCallers, RedbError> {
+        let (bytes, caller) = self.callers_by_bytes.last()?.map_or((0, 0), |(key, _)| key.value());
+        let oldest =
+            self.responses.range((caller, 0, 0)..=(caller, u64::MAX, u128::MAX))?.next().transpose()?;
+
+        let (entries, _) = self.caller_usage(self.header.with_most_entries)?;
+        Ok(LargestCallers { entries, bytes, oldest_response_at: oldest.map(|(key, _)| key.value().1) })
     }
 
     /// Removes this record if it has expired or the store is `BestEffort`. Returns `Some` if it must stay.
@@ -130,6 +151,10 @@ impl RecordTransaction<'_> {
         let (entries_before, bytes_before) = self.caller_usage(caller)?;
         let usage =
             (entries_before.saturating_add_signed(entries), bytes_before.saturating_add_signed(bytes));
+        if entries > 0 && usage.0 > self.caller_usage(self.header.with_most_entries)?.0 {
+            self.header.with_most_entries = caller;
+        }
+
         if usage == (0, 0) {
             self.callers.remove(caller)?;
         } else {

@@ -29,7 +29,9 @@ use crate::{
     call::Context,
     idempotency::{
         interface::{Claim, ClaimResult, ClaimedRecord, RecordState, RecordStore, StoreFuture},
-        values::{CacheLimits, KeyedCallStats, RecordId, RequestOutcome, StoreError, StoredResponse},
+        values::{
+            CacheLimits, KeyedCallStats, RecordId, RequestOutcome, Room, StoreError, StoredResponse, Usage,
+        },
     },
 };
 
@@ -289,12 +291,23 @@ impl RecordStore for RedbStore {
 
     fn stats(&self) -> Option<KeyedCallStats> {
         let (header, clock) = (*self.inner.header.lock(), self.inner.clock_millis());
-        let complete_for = Duration::from_millis(clock.saturating_sub(header.forgotten_until));
-        Some(KeyedCallStats {
-            entries: header.entries as usize,
-            response_bytes: header.response_bytes as usize,
-            effective_window: complete_for.min(self.inner.limits.window),
-        })
+        let age = |time| Duration::from_millis(clock.saturating_sub(time));
+
+        let room = Room {
+            limits: self.inner.limits,
+            entries: Usage {
+                total: header.entries,
+                of_largest_caller: header.largest.entries,
+                added: header.added_entries,
+            },
+            bytes: Usage {
+                total: header.response_bytes,
+                of_largest_caller: header.largest.bytes,
+                added: header.added_bytes,
+            },
+        };
+        let complete_for = age(header.forgotten_until.max(header.discarded_until));
+        Some(KeyedCallStats::with_room(room, complete_for, header.largest.oldest_response_at.map(age)))
     }
 
     fn finish<'a>(

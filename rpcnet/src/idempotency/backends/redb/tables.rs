@@ -100,4 +100,22 @@ pub(super) struct StoreHeader {
     pub(super) last_fence: u64,
     pub(super) entries: u64,
     pub(super) response_bytes: u64,
+    /// The latest end time of all responses that were discarded to make room. Earlier releases ignore this and the further fields.
+    pub(super) discarded_until: u64,
+    /// The number and the size of all results that were ever recorded.
+    pub(super) added_entries: u64,
+    pub(super) added_bytes: u64,
+    /// The caller with the most records, among those that are still adding records.
+    pub(super) with_most_entries: u64,
+    /// Not stored, but read from the tables at the end of a transaction.
+    pub(super) largest: LargestCallers,
+}
+
+/// The most records and the most bytes that one caller has.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LargestCallers {
+    pub(super) entries: u64,
+    pub(super) bytes: u64,
+    /// The end time of the oldest response of the caller with the most bytes.
+    pub(super) oldest_response_at: Option<u64>,
 }

@@ -11,8 +11,8 @@ use uuid::Uuid;
 use super::{
     lookup::{claim_result, has_former_fingerprint, has_same_arguments},
     tables::{
-        CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, JOURNALS, RECORDS,
-        RESPONSES, RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED,
+        CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, JOURNALS, LargestCallers,
+        RECORDS, RESPONSES, RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED,
         STATE_RESPONSE_DISCARDED, STATE_RUNNING, StoreHeader, StoredRow, VALUES,
     },
 };
@@ -64,9 +64,7 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
             records.finish(record, row.fence, &RequestOutcome::Unknown)?;
         }
     }
-    let header = records.header;
-    records.close()?;
-    Ok(header)
+    Ok(records.close()?)
 }
 
 /// The open tables of a write transaction.
@@ -104,6 +102,11 @@ impl<'t> RecordTransaction<'t> {
             last_fence: read_u64("fence")?,
             entries: read_u64("entries")?,
             response_bytes: read_u64("bytes")?,
+            discarded_until: read_u64("stat_discarded")?,
+            added_entries: read_u64("stat_entries")?,
+            added_bytes: read_u64("stat_bytes")?,
+            with_most_entries: read_u64("stat_largest")?,
+            largest: LargestCallers::default(),
         };
         Ok(Self {
             records: transaction.open_table(RECORDS)?,
@@ -124,27 +127,24 @@ impl<'t> RecordTransaction<'t> {
 
     /// Writes the header and closes the tables. The caller commits the transaction.
     pub(super) fn close(mut self) -> Result<StoreHeader, RedbError> {
-        let StoreHeader {
-            secret,
-            clock_millis: clock,
-            forgotten_until: forgotten,
-            last_fence: fence,
-            entries,
-            response_bytes: bytes,
-        } = self.header;
+        let header = StoreHeader { largest: self.largest_callers()?, ..self.header };
         let numbers = [
-            ("clock", clock.max(self.now)),
-            ("forgotten", forgotten),
-            ("fence", fence),
-            ("entries", entries),
-            ("bytes", bytes),
+            ("clock", header.clock_millis.max(self.now)),
+            ("forgotten", header.forgotten_until),
+            ("fence", header.last_fence),
+            ("entries", header.entries),
+            ("bytes", header.response_bytes),
+            ("stat_discarded", header.discarded_until),
+            ("stat_entries", header.added_entries),
+            ("stat_bytes", header.added_bytes),
+            ("stat_largest", header.with_most_entries),
         ];
         for (name, number) in numbers {
             self.header_table.insert(name, u128::from(number))?;
         }
-        self.header_table.insert("secret", secret)?;
+        self.header_table.insert("secret", header.secret)?;
         self.header_table.insert("form", FORMAT_VERSION)?;
-        Ok(self.header)
+        Ok(header)
     }
 
     /// Records that calls which started before now may have run, even if they have no record.
@@ -244,6 +244,8 @@ impl<'t> RecordTransaction<'t> {
 
         let (caller, bytes) = (row.caller, row.response.len() as u64);
         self.records.insert(record, row.into_stored())?;
+        self.header.added_entries += 1;
+        self.header.added_bytes += bytes;
         if bytes > 0 {
             self.responses.insert((caller, self.now, record), bytes)?;
             self.header.response_bytes += bytes;

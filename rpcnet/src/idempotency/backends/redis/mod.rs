@@ -26,8 +26,8 @@ use self::{
     location::Location,
     lost_claims::LostClaims,
     reply::{
-        check_not_fenced, parse_claim_result, parse_journal, parse_record_state, reply_number, reply_secret,
-        reply_text,
+        check_not_fenced, parse_claim_result, parse_journal, parse_record_state, parse_stats, reply_number,
+        reply_secret, reply_text,
     },
     script::{Operation, RecordScript},
     settings::millis,
@@ -233,12 +233,7 @@ impl RedisInner {
         self.loss_log.report(&reply, 4);
         self.loss_log.report_policy(reply_text(&reply, 7) == Some("1"));
         *self.history.lock() = reply_text(&reply, 6).unwrap_or_default().to_owned();
-        *self.stats.lock() = Some(KeyedCallStats {
-            entries: reply_number(&reply, 1)? as usize,
-            response_bytes: reply_number(&reply, 2)? as usize,
-            effective_window: Duration::from_millis(reply_number(&reply, 3)?)
-                .min(self.settings.limits.window),
-        });
+        *self.stats.lock() = Some(parse_stats(&reply, self.settings.limits)?);
         Ok(())
     }
 

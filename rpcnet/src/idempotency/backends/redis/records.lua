@@ -4,7 +4,9 @@
 --   meta          hash: secret, fence (the last one given out), entries (number of records), bytes (of all responses), clock
 --                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
 --                 format; 1 if it is missing), history, evictions and evicts (see `detect_loss`), lost_at and loss (the time
---                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster (the last one that started)
+--                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster (the last one that started).
+--                 For `room`: stat_entries and stat_bytes (all results ever recorded), stat_discarded (the latest end time of
+--                 all discarded responses), stat_largest (the caller with the most records, among those that still add some)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
 --                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal)
@@ -21,11 +23,12 @@ local secret, test_time, window, lease = ARGV[2], ARGV[3], tonumber(ARGV[4]), to
 local entries_max, caller_entries_max = tonumber(ARGV[6]), tonumber(ARGV[7])
 local bytes_max, caller_bytes_max = tonumber(ARGV[8]), tonumber(ARGV[9])
 local response_bytes_max, best_effort = tonumber(ARGV[10]), ARGV[11] == '1'
-local id, replicas = ARGV[12], tonumber(ARGV[#ARGV])
+local id, caller_entries_min, replicas = ARGV[12], tonumber(ARGV[#ARGV - 1]), tonumber(ARGV[#ARGV])
 
 local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
 local EXPIRED_PER_CHECK_MAX = 256
+local OPEN_PERCENT = 80
 local DEFAULT_WINDOW = 300000
 -- Longer than TCP tries to deliver the last bytes of a closed connection.
 local RELEASED_DURATION = 900000
@@ -167,9 +170,13 @@ if not header[1] then
     if is_promoted then redis.call('HSET', meta, 'doubt_until', integer(now + FAILOVER_DURATION)) end
 end
 
+local function entries_of(caller) return tonumber(caller and redis.call('HGET', key('callers'), caller)) or 0 end
+
 local function add_entries(caller, change)
     entries = redis.call('HINCRBY', meta, 'entries', change)
-    if redis.call('HINCRBY', key('callers'), caller, change) <= 0 then redis.call('HDEL', key('callers'), caller) end
+    local count = redis.call('HINCRBY', key('callers'), caller, change)
+    if count <= 0 then redis.call('HDEL', key('callers'), caller) end
+    if change > 0 and count > entries_of(redis.call('HGET', meta, 'stat_largest')) then redis.call('HSET', meta, 'stat_largest', caller) end
 end
 
 local function add_response_bytes(caller, change)
@@ -215,7 +222,7 @@ local function discard_oldest_response(caller)
     end
 
     local answers, total = key('answers:' .. caller), redis.call('ZSCORE', key('keepers'), caller)
-    local record = redis.call('ZRANGE', answers, 0, 0)[1]
+    local record, ended = unpack(redis.call('ZRANGE', answers, 0, 0, 'WITHSCORES'))
     if not record then return add_response_bytes(caller, -total) end
 
     -- The size of an evicted response is not known, so it counts with the average.
@@ -224,6 +231,7 @@ local function discard_oldest_response(caller)
 
     delete_response(record, caller, size)
     redis.call('HSET', key('r:' .. record), 's', RESPONSE_DISCARDED)
+    redis.call('HSET', meta, 'stat_discarded', integer(math.max(ended, redis.call('HGET', meta, 'stat_discarded') or 0)))
 end
 
 -- Discards the oldest responses of this caller, then those of the caller with the most bytes, until the limits hold.
@@ -251,7 +259,9 @@ local function set_ended(record, caller, state, response)
     redis.call('ZREM', key('running'), record)
     redis.call('HSET', key('r:' .. record), 's', state, 'e', integer(now))
     set_expiry(record, caller, now + window_of(redis.call('HGET', key('r:' .. record), 'w')))
+    redis.call('HINCRBY', meta, 'stat_entries', 1)
     if response then
+        redis.call('HINCRBY', meta, 'stat_bytes', #response)
         redis.call('HSET', key('r:' .. record), 'a', response)
         redis.call('ZADD', key('answers:' .. caller), integer(now), record)
         add_response_bytes(caller, #response)
@@ -301,11 +311,18 @@ local function evict_oldest(ended_set, caller_limit_reached)
     return { 'full', integer(math.max(time_left, 1)), caller_limit_reached }
 end
 
+-- Returns the number of records that a caller with `count` of them may have: see `CacheLimits::caller_entries_max`. A fixed share has
+-- equal bounds.
+local function share_of(count)
+    local left = entries_max - math.max(entries - count, 0)
+    return math.max(math.min(math.floor(left * OPEN_PERCENT / 100), caller_entries_max), caller_entries_min)
+end
+
 -- Returns the number of records of a caller. At the limit, first corrects it: evictions and release 2b7d8f3 remove records without
 -- updating `ended:<caller>`.
 local function count_records(caller)
-    local count, ended_set = tonumber(redis.call('HGET', key('callers'), caller) or 0), key('ended:' .. caller)
-    if count < caller_entries_max then return count end
+    local count, ended_set = entries_of(caller), key('ended:' .. caller)
+    if count < share_of(count) then return count end
 
     local oldest = redis.call('ZRANGE', ended_set, 0, 0)[1]
     while oldest and not redis.call('HGET', key('r:' .. oldest), 'e') do
@@ -320,8 +337,13 @@ end
 
 -- Returns nil if there is room for another record.
 local function make_room(caller)
-    if caller_entries_max < entries_max and count_records(caller) >= caller_entries_max then
-        return evict_oldest(key('ended:' .. caller), '1')
+    local count = caller_entries_max < entries_max and count_records(caller) or 0
+    local excess = count - share_of(count)
+    if count > 0 and excess >= 0 then
+        local full = evict_oldest(key('ended:' .. caller), '1')
+        -- A share shrinks when other callers grow.
+        if excess > 0 then evict_oldest(key('ended:' .. caller), '1') end
+        return full
     end
     if entries >= entries_max then return evict_oldest(key('ended'), '0') end
     return nil
@@ -462,6 +484,14 @@ local function replace_cluster(name)
     return { 'replaced', previous }
 end
 
+-- Returns the most records of one caller and all added ones, the same for bytes, and the age of the response that is discarded next.
+local function room()
+    local stats = redis.call('HMGET', meta, 'stat_largest', 'stat_entries', 'stat_bytes')
+    local keeper, kept = unpack(redis.call('ZREVRANGE', key('keepers'), 0, 0, 'WITHSCORES'))
+    local oldest = keeper and redis.call('ZRANGE', key('answers:' .. keeper), 0, 0, 'WITHSCORES')[2]
+    return integer(entries_of(stats[1])), stats[2] or '0', integer(kept or 0), stats[3] or '0', oldest and integer(now - oldest) or ''
+end
+
 -- Does the work that needs no call, and returns the state of the store.
 local function check(history_of_server)
     local history, is_promoted = detect_loss()
@@ -480,7 +510,8 @@ local function check(history_of_server)
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
     local lost_at, cause = recent_loss()
     local can_evict = redis.call('HGET', meta, 'evicts') and not string.find(info('memory'), '\nmaxmemory:0\r')
-    return { 'checked', integer(entries), integer(bytes), integer(now - forgotten), lost_at, cause, history, can_evict and '1' or '0' }
+    local complete_for = integer(now - math.max(forgotten, redis.call('HGET', meta, 'stat_discarded') or 0))
+    return { 'checked', integer(entries), integer(bytes), complete_for, lost_at, cause, history, can_evict and '1' or '0', room() }
 end
 
 -- Adds a batch of the records of callers without an identity to `ended:0`, which release 2b7d8f3 does not write. Returns the
@@ -497,7 +528,7 @@ local function index_anonymous(cursor)
 end
 
 if operation == 'claim' then
-    return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16], ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 1) })
+    return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16], ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 2) })
 end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
 if operation == 'append' then return append_to_journal(ARGV[13], ARGV[14], ARGV[15]) end

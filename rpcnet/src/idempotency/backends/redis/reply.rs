@@ -6,7 +6,7 @@ use redis::Value;
 
 use crate::idempotency::{
     interface::{Claim, ClaimResult, RecordState},
-    values::{StoreError, StoredResponse},
+    values::{CacheLimits, KeyedCallStats, Room, StoreError, StoredResponse, Usage},
 };
 
 pub(super) fn parse_claim_result(claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
@@ -57,6 +57,17 @@ pub(super) fn parse_journal(reply: Vec<Value>) -> Result<Vec<Vec<u8>>, StoreErro
         _ => Err(StoreError::UnknownFormat),
     });
     entries.collect()
+}
+
+/// Reads the reply of the operation `check`.
+pub(super) fn parse_stats(reply: &[Value], limits: CacheLimits) -> Result<KeyedCallStats, StoreError> {
+    let number = |index| reply_number(reply, index);
+    let entries = Usage { total: number(1)?, of_largest_caller: number(8)?, added: number(9)? };
+    let bytes = Usage { total: number(2)?, of_largest_caller: number(10)?, added: number(11)? };
+
+    let complete_for = Duration::from_millis(number(3)?);
+    let oldest_response_age = number(12).ok().map(Duration::from_millis);
+    Ok(KeyedCallStats::with_room(Room { limits, entries, bytes }, complete_for, oldest_response_age))
 }
 
 pub(super) fn check_not_fenced(reply: &[Value]) -> Result<(), StoreError> {

@@ -116,8 +116,8 @@ impl RecordScript {
 
         script.arg(operation.name).arg(format!("{:032x}", operation.secret)).arg(self.now());
         script.arg(millis(limits.window)).arg(millis(*lease));
-        script.arg(limits.entries_max).arg(limits.caller_share(limits.entries_max));
-        script.arg(limits.bytes_max).arg(limits.caller_share(limits.bytes_max));
+        script.arg(limits.entries_max).arg(limits.caller_entries_max(0));
+        script.arg(limits.bytes_max).arg(limits.caller_bytes_max());
         script.arg(limits.stored_response_bytes_max());
         script.arg(u8::from(limits.when_full == WhenFull::BestEffort));
 
@@ -125,7 +125,7 @@ impl RecordScript {
         for argument in operation.arguments {
             script.arg(*argument);
         }
-        script.arg(replicas);
+        script.arg(limits.caller_entries_max(usize::MAX)).arg(replicas);
         script
     }
 

@@ -36,12 +36,19 @@ pub(super) struct CallerTable {
     by_id: BTreeMap<CallerId, u32>,
     by_oldest: BTreeSet<(Tick, u32)>,
     by_bytes: BTreeSet<(usize, u32)>,
+    with_most_entries: u32,
+    /// The latest end time of all responses that were discarded to make room.
+    pub(super) discarded_until: Tick,
 }
 
 impl CallerUsage {
     /// Returns the record of the request that ended first.
     pub(super) fn oldest(&self) -> Option<SlabIndex> {
         self.ended_list.map(|list| list.oldest)
+    }
+
+    pub(super) fn oldest_response(&self) -> Option<SlabIndex> {
+        self.ended_list?.oldest_response
     }
 }
 
@@ -54,6 +61,9 @@ impl CallerTable {
     pub(super) fn add_entry(&mut self, id: CallerId) -> u32 {
         let index = self.find(id).unwrap_or_else(|| self.insert_caller(id));
         self[index].entries += 1;
+        if self[index].entries > self.most_entries() {
+            self.with_most_entries = index;
+        }
         index
     }
 
@@ -119,7 +129,7 @@ impl CallerTable {
             return self.set_ended_list(caller, None);
         }
         if list.oldest_response == Some(index) {
-            list.oldest_response = (!is_last).then_some(newer);
+            list.oldest_response = next_response(entries, index);
         }
         match is_first {
             true => (list.oldest, list.oldest_ended_at) = (newer, entries[newer].ended_at),
@@ -142,19 +152,21 @@ impl CallerTable {
         self.by_bytes.last().map(|(_, caller)| *caller)
     }
 
+    /// Returns the highest number of records of a caller, among those that are still adding records.
+    pub(super) fn most_entries(&self) -> usize {
+        let caller = self.callers.get(self.with_most_entries as usize).and_then(Option::as_ref);
+        caller.map_or(0, |caller| caller.entries)
+    }
+
     /// Discards the oldest response of a caller, but keeps its record. Returns the number of bytes freed.
     pub(super) fn discard_oldest_response(&mut self, entries: &mut Slab, caller: u32) -> usize {
-        let Some(mut list) = self[caller].ended_list else { return 0 };
-        let mut bytes = 0;
-        while let Some(index) = list.oldest_response.filter(|_| bytes == 0) {
-            let entry = &mut entries[index];
-            bytes = entry.state.response_bytes();
-            if bytes > 0 {
-                entry.state = EntryState::ResponseDiscarded;
-            }
-            list.oldest_response = (entry.newer != index).then_some(entry.newer);
-        }
-        self[caller].ended_list = Some(list);
+        let Some(list) = &mut self[caller].ended_list else { return 0 };
+        let Some(index) = list.oldest_response else { return 0 };
+        list.oldest_response = next_response(entries, index);
+
+        let entry = &mut entries[index];
+        let bytes = std::mem::replace(&mut entry.state, EntryState::ResponseDiscarded).response_bytes();
+        self.discarded_until = self.discarded_until.max(entry.ended_at);
         self.update_response_bytes(caller, |before| before - bytes);
         bytes
     }
@@ -179,6 +191,12 @@ impl CallerTable {
             }
         }
     }
+}
+
+/// Returns the next record of the same caller that has a response.
+fn next_response(entries: &Slab, index: SlabIndex) -> Option<SlabIndex> {
+    let newer = |index: &SlabIndex| Some(entries[*index].newer).filter(|newer| newer != index);
+    std::iter::successors(newer(&index), newer).find(|index| entries[*index].state.response_bytes() > 0)
 }
 
 impl Index<u32> for CallerTable {

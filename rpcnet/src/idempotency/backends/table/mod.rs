@@ -20,12 +20,15 @@ use std::time::{Duration, Instant};
 use hashbrown::HashTable;
 
 use self::{
-    callers::CallerTable,
+    callers::{CallerTable, CallerUsage},
     slab::{EntryState, RecordEntry, Slab, SlabIndex, TICK_DURATION, Tick},
 };
 use crate::idempotency::{
     interface::ClaimResult,
-    values::{CacheLimits, CallerId, Fingerprints, RecordId, RequestOutcome, StoredResponse, WhenFull},
+    values::{
+        CacheLimits, CallerId, Fingerprints, KeyedCallStats, RecordId, RequestOutcome, Room, StoredResponse,
+        Usage, WhenFull,
+    },
 };
 
 #[cfg(test)]
@@ -60,6 +63,9 @@ pub(crate) struct RecordTable {
     callers: CallerTable,
     /// The size of all recorded responses in bytes.
     response_bytes: usize,
+    /// The number and the size of all results that were ever recorded.
+    added_entries: u64,
+    added_bytes: u64,
     created_at: Instant,
     /// The latest end time of all removed records. A request that started after it still has its record, if it ran.
     forgotten_until: Tick,
@@ -72,7 +78,17 @@ impl RecordTable {
 
     pub(crate) fn new(limits: CacheLimits, now: Instant) -> Self {
         let (index, entries, callers) = (HashTable::new(), Slab::default(), CallerTable::default());
-        Self { limits, index, entries, callers, response_bytes: 0, created_at: now, forgotten_until: 0 }
+        Self {
+            limits,
+            index,
+            entries,
+            callers,
+            response_bytes: 0,
+            added_entries: 0,
+            added_bytes: 0,
+            created_at: now,
+            forgotten_until: 0,
+        }
     }
 
     /// Looks up a request, and records it as running if it is new. Both happen in one step, because two duplicates
@@ -119,23 +135,45 @@ impl RecordTable {
         let entry = &mut self.entries[index];
         (entry.state, entry.ended_at) = (state, tick);
         self.response_bytes += bytes;
+        self.added_entries += 1;
+        self.added_bytes += bytes as u64;
         self.callers.append_ended(&mut self.entries, index, bytes);
         self.enforce_response_limits(index);
     }
 
-    /// Returns the time span for which the records are complete: the window, or less if records were removed early or
-    /// the table is younger.
-    pub(crate) fn effective_window(&self, now: Instant) -> Duration {
-        let complete_since = self.created_at + TICK_DURATION * self.forgotten_until;
-        self.limits.window.min(now.saturating_duration_since(complete_since).max(Duration::ZERO))
+    pub(crate) fn stats(&self, now: Instant) -> KeyedCallStats {
+        let age = |tick| now.saturating_duration_since(self.created_at + TICK_DURATION * tick);
+        let largest = self.callers.largest_caller().map(|index| &self.callers[index]);
+
+        let entries = Usage {
+            total: self.len() as u64,
+            of_largest_caller: self.callers.most_entries() as u64,
+            added: self.added_entries,
+        };
+        let bytes = Usage {
+            total: self.response_bytes as u64,
+            of_largest_caller: largest.map_or(0, |caller| caller.response_bytes as u64),
+            added: self.added_bytes,
+        };
+
+        let complete_for = age(self.forgotten_until.max(self.callers.discarded_until));
+        let oldest_response = largest.and_then(CallerUsage::oldest_response);
+        let room = Room { limits: self.limits, entries, bytes };
+        KeyedCallStats::with_room(
+            room,
+            complete_for,
+            oldest_response.map(|index| age(self.entries[index].ended_at)),
+        )
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns whether a limit is near enough to measure the rate of the calls.
+    pub(crate) fn needs_forecast(&self) -> bool {
+        self.len() > self.limits.caller_entries_max(0) / 2
+            || self.response_bytes > self.limits.caller_bytes_max() / 2
+    }
+
+    fn len(&self) -> usize {
         self.index.len()
-    }
-
-    pub(crate) fn response_bytes(&self) -> usize {
-        self.response_bytes
     }
 
     fn find(&self, record: RecordId) -> Option<SlabIndex> {
@@ -178,7 +216,7 @@ impl RecordTable {
     /// its share; then the oldest of the caller with the most bytes, until the total is within the limit.
     fn enforce_response_limits(&mut self, index: SlabIndex) {
         let caller = self.entries[index].caller;
-        let share = self.limits.caller_share(self.limits.bytes_max);
+        let share = self.limits.caller_bytes_max();
         while self.callers[caller].response_bytes > share {
             self.response_bytes -= self.callers.discard_oldest_response(&mut self.entries, caller);
         }
@@ -190,14 +228,20 @@ impl RecordTable {
 
     /// Makes room for one more record. Returns `Some` if this is not possible.
     fn make_room(&mut self, now: Instant, caller: CallerId) -> Option<ClaimResult> {
-        let share = self.limits.caller_share(self.limits.entries_max);
-        let caller_index = self.callers.find(caller);
-        if share < self.limits.entries_max
-            && caller_index.is_some_and(|index| self.callers[index].entries >= share)
-        {
-            return self.evict_oldest(now, caller_index);
+        let index = self.callers.find(caller);
+        let held = index.map_or(0, |index| self.callers[index].entries);
+
+        match self.limits.own_records_to_remove(held, self.len()) {
+            0 if self.len() < self.limits.entries_max => None,
+            0 => self.evict_oldest(now, None),
+            count => {
+                let full = self.evict_oldest(now, index);
+                if count > 1 && held > 1 {
+                    self.evict_oldest(now, index);
+                }
+                full
+            }
         }
-        if self.len() >= self.limits.entries_max { self.evict_oldest(now, None) } else { None }
     }
 
     /// Removes the oldest record of `caller`, or of all callers, if it has expired or the table is `BestEffort`.

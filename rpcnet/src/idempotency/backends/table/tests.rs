@@ -123,7 +123,7 @@ fn rerun_of_an_unknown_outcome_is_marked_as_rerun() {
     assert!(matches!(table.begin(&rerun), ClaimResult::Responded(_)));
     table.advance(60);
     assert_eq!(table.begin(&lookup(9)), NEW);
-    assert_eq!((table.table.len(), table.table.response_bytes()), (1, 0), "the expired records were removed");
+    assert_eq!((table.table.len(), table.table.response_bytes), (1, 0), "the expired records were removed");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn oldest_responses_are_discarded_and_their_records_stay() {
         assert_eq!(matches!(table.begin(&lookup(n)), ClaimResult::Responded(_)), response, "{n}");
     }
     assert_eq!(table.begin(&lookup(1)), ClaimResult::ResponseDiscarded);
-    assert_eq!((table.table.len(), table.table.response_bytes()), (4, 80));
+    assert_eq!((table.table.len(), table.table.response_bytes), (4, 80));
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn full_best_effort_table_removes_the_oldest_record_and_shortens_the_effective_w
     }
     table.advance(5);
     assert_eq!(table.begin(&lookup(4)), NEW, "the record of 2 was removed, because 1 is running");
-    assert_eq!(table.table.effective_window(table.now), Duration::from_secs(15));
+    assert_eq!(table.table.stats(table.now).effective_window, Duration::from_secs(15));
     let ago = |seconds| Some(table.now - Duration::from_secs(seconds));
     let (older, newer) = (
         KeyedLookup { first_attempt_at: ago(16), ..lookup(2) },
@@ -398,7 +398,7 @@ fn check_against_reference(
             TestStep::Advance { seconds } => table.advance(seconds),
         }
         prop_assert!(
-            table.table.len() <= limits.entries_max && table.table.response_bytes() <= limits.bytes_max
+            table.table.len() <= limits.entries_max && table.table.response_bytes <= limits.bytes_max
         );
     }
     Ok(())

@@ -84,7 +84,12 @@ async fn waiting_for_the_store_does_not_make_a_retry_look_younger(open_cache: Op
 }
 
 async fn best_effort_removes_the_callers_own_oldest_record(open_cache: OpenCache<'_>) {
-    let limits = CacheLimits { entries_max: 8, when_full: WhenFull::BestEffort, ..CacheLimits::default() };
+    let limits = CacheLimits {
+        entries_max: 8,
+        caller_percent: 25,
+        when_full: WhenFull::BestEffort,
+        ..CacheLimits::default()
+    };
     let cache = open_cache(limits);
     let alice = Identity::new("alice");
     let call_by_alice = |id| call_by(Some(&alice), id);
@@ -123,6 +128,72 @@ async fn caller_with_the_most_bytes_loses_responses_first(open_cache: OpenCache<
     assert_eq!(replay(&cache, &keyed_call(4, b"")).await, Ok(response(30)));
 }
 
+/// Makes new calls, and returns the number of those that were accepted.
+async fn make_calls(
+    cache: &Arc<IdempotencyCache>,
+    caller: &str,
+    ids: std::ops::Range<u128>,
+    bytes: usize,
+) -> usize {
+    let (caller, mut accepted) = (Identity::new(caller), 0);
+    for id in ids {
+        let KeyedCallAction::Run(lease) = begin_call(cache, &call_by(Some(&caller), id)).await else { break };
+        lease.finish(Ok(response(bytes))).await;
+        tokio::time::advance(Duration::from_secs(1)).await;
+        accepted += 1;
+    }
+    accepted
+}
+
+async fn stats_of(cache: &IdempotencyCache) -> crate::KeyedCallStats {
+    if let Some(store) = &cache.records.store {
+        store.check_health().await.unwrap();
+    }
+    cache.records.stats(now()).unwrap()
+}
+
+async fn three_greedy_callers_leave_room_for_a_fourth(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits { entries_max: 50, ..CacheLimits::default() });
+    assert_eq!(make_calls(&cache, "first", 0..99, 1).await, 40);
+    assert_eq!(stats_of(&cache).await.full_limit(), Some(("entries_max", 1.0)));
+
+    for (caller, accepted) in [("second", 8), ("third", 1), ("fourth", 1), ("fifth", 0)] {
+        assert_eq!(make_calls(&cache, caller, 0..99, 1).await, accepted, "{caller}");
+    }
+    assert_eq!(replay(&cache, &call_by(Some(&Identity::new("first")), 0)).await, Ok(response(1)));
+
+    tokio::time::advance(2 * CacheLimits::default().window).await;
+    assert_eq!(stats_of(&cache).await.full_limit(), None, "the records have expired");
+}
+
+async fn greedy_caller_gives_room_back_with_best_effort(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits {
+        entries_max: 20,
+        when_full: WhenFull::BestEffort,
+        ..CacheLimits::default()
+    });
+    make_calls(&cache, "greedy", 100..120, 1).await;
+    for id in 0..8 {
+        make_calls(&cache, "modest", id..id + 1, 1).await;
+        assert_eq!(make_calls(&cache, "greedy", 2 * id..2 * id + 2, 1).await, 2);
+    }
+    assert_eq!(replay(&cache, &call_by(Some(&Identity::new("modest")), 0)).await, Ok(response(1)));
+}
+
+async fn stats_show_the_fill_and_the_discarded_responses(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits { entries_max: 100, bytes_max: 10_200, ..CacheLimits::default() });
+    make_calls(&cache, "small", 0..1, 1).await;
+    make_calls(&cache, "large", 0..20, 1000).await;
+
+    let stats = stats_of(&cache).await;
+    assert_eq!(stats.oldest_response_age, Some(Duration::from_secs(10)));
+    assert_eq!(stats.effective_window, Duration::from_secs(11));
+    assert_eq!((stats.entries_fill(), stats.full_limit().unwrap().0), (Some(0.26), "bytes_max"));
+
+    let room = stats.room.unwrap();
+    assert_eq!((room.entries.added, room.bytes.added / 1000), (21, 20));
+}
+
 async fn full_store_accepts_and_keeps_a_journal(open_cache: OpenCache<'_>) {
     let cache = open_cache(CacheLimits { entries_max: 1, bytes_max: 1, ..CacheLimits::default() });
     if cache.records.has_store() {
@@ -151,6 +222,9 @@ pub(crate) async fn retry_from_another_process_is_rejected(open_cache: OpenCache
 pub(crate) async fn check_conformance(open_cache: OpenCache<'_>) {
     check_records(async || open_cache(CacheLimits::default())).await;
     limits_are_enforced(open_cache).await;
+    three_greedy_callers_leave_room_for_a_fourth(open_cache).await;
+    greedy_caller_gives_room_back_with_best_effort(open_cache).await;
+    stats_show_the_fill_and_the_discarded_responses(open_cache).await;
     full_store_accepts_and_keeps_a_journal(open_cache).await;
     each_caller_has_a_share_and_anonymous_callers_have_one_together(open_cache).await;
     best_effort_removes_the_callers_own_oldest_record(open_cache).await;
@@ -170,5 +244,16 @@ mod memory {
     async fn memory_conforms() {
         check_conformance(&open_cache).await;
         retry_from_another_process_is_rejected(&open_cache).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn default_limits_keep_a_whole_window_of_one_busy_caller() {
+        for (per_second, bytes) in [(100, 2048), (1000, 100)] {
+            let (cache, response) = (open_cache(CacheLimits::default()), response(bytes));
+            for id in 0..300 * per_second {
+                begin_execution(&cache, &keyed_call(id, b"")).await.complete(now(), Ok(response.clone()));
+            }
+            assert_eq!(replay(&cache, &keyed_call(0, b"")).await, Ok(response));
+        }
     }
 }
