@@ -44,6 +44,17 @@ impl Failure {
         Self { http_status: Some(status), ..self }
     }
 
+    /// Includes the earlier attempts of a request that its headers mark as the retry of a keyed call. A method's own error
+    /// already does, because its server has the record.
+    pub(crate) fn of_request(mut self, headers: &axum::http::HeaderMap, dialect: Dialect) -> Self {
+        let is_keyed_retry =
+            ["idempotency-key", "rpcnet-retry-age-ms"].iter().all(|name| headers.contains_key(*name));
+        if is_keyed_retry && dialect == Dialect::Plain && self.method_error.is_none() {
+            self.status = self.status.after_possible_run();
+        }
+        self
+    }
+
     pub(crate) fn unsupported_content_type() -> Self {
         let message = "unsupported content type; send `Content-Type: application/json`";
         let status = Status::new(Reason::UndecodableArguments, Executed::No, message);
@@ -118,7 +129,7 @@ impl Failure {
         let seconds = self.status.retry_after().map(|delay| delay.as_millis().div_ceil(1000));
         let retry_after = seconds.map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
 
-        let may_have_run = self.method_error.is_some() || self.status.executed() != Executed::No;
+        let may_have_run = self.method_error.is_some() || self.status.executed_in_call() != Executed::No;
         let not_rejected = may_have_run.then_some(Extension(NotRejected));
         (status, headers, accept_post, retry_after, not_rejected, self.to_json(dialect)).into_response()
     }
@@ -144,11 +155,13 @@ impl Failure {
 
 /// Returns the HTTP status that a failed call has under `/api`, for your own handlers.
 ///
-/// A call that may have run does not get the status of a rejected one.
+/// A call that may have run does not get the status of a rejected one. The rejected retry of a keyed call does, so check
+/// [`Status::executed`] for its earlier attempts.
 // HTTP clients retry after 429, 502, 503 and 504, and take any other 4xx for their own
 // mistake, with which the call has not run.
 pub fn status_code(status: &Status) -> StatusCode {
-    match (status.reason(), status.executed()) {
+    match (status.reason(), status.executed_in_call()) {
+        (Reason::QuotaExceeded, Executed::Unknown) => StatusCode::TOO_MANY_REQUESTS,
         (Reason::PermissionDenied, Executed::No) => StatusCode::FORBIDDEN,
         (Reason::UnknownMethod, Executed::No) => StatusCode::NOT_FOUND,
         (Reason::MessageTooLarge, Executed::No) => StatusCode::PAYLOAD_TOO_LARGE,

@@ -109,13 +109,15 @@ impl Routes {
         let (head, body) = request.into_parts();
         let caller = match admit(&self.process.access, source, &head.uri, &head.headers).await {
             Ok(caller) => caller,
-            Err(status) => return refusal(&self.process.access, &head.uri, status),
+            Err(status) => return refusal(&self.process.access, &head.uri, &head.headers, status),
         };
 
         let name = plain_method_name(&head.uri).expect("the path was checked above");
         let response =
             self.gateway.call(caller, name, Dialect::Plain, &head.headers, body, source.shutdown()).await;
-        response.unwrap_or_else(|failure| failure.into_response(Dialect::Plain))
+        response.unwrap_or_else(|failure| {
+            failure.of_request(&head.headers, Dialect::Plain).into_response(Dialect::Plain)
+        })
     }
 }
 
@@ -187,7 +189,7 @@ async fn authenticate(
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err(status) => refusal(&access, request.uri(), status),
+        Err(status) => refusal(&access, request.uri(), request.headers(), status),
     }
 }
 
@@ -220,9 +222,10 @@ async fn admit(
 }
 
 /// Returns the response for an error of [`admit`].
-fn refusal(access: &AccessPolicy, uri: &Uri, status: Status) -> Response {
+fn refusal(access: &AccessPolicy, uri: &Uri, headers: &HeaderMap, status: Status) -> Response {
+    let dialect = Dialect::of(uri.path());
     let needs_token = status.code() == Code::Unauthenticated && access.tokens.is_some();
-    let mut response = Failure::from(status).into_response(Dialect::of(uri.path()));
+    let mut response = Failure::from(status).of_request(headers, dialect).into_response(dialect);
 
     if needs_token {
         // `Basic` makes a browser ask for the token.

@@ -11,6 +11,7 @@ mod keys;
 mod method_limits;
 mod mistakes;
 mod partitions;
+mod payments;
 mod platforms;
 mod readiness;
 mod resume;

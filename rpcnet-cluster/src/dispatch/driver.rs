@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use rpcnet::{
     Executed, Idempotency, Reason, Request, Response, ResponseKind, Status,
     private::{
-        CallSpan, DeadlineOrigin, Failure, ReplayableBody,
+        CallSpan, DeadlineOrigin, Failure, ReplayableBody, SentCall,
         plain_json::{self, ErrorDetails},
         watch,
     },
@@ -433,9 +433,16 @@ impl<'a> Driver<'a> {
             self.plan.call().request.name
         );
 
-        let result = Err(Status::new(Reason::Overloaded, Executed::No, message));
+        let mut result = Err(Status::new(Reason::Overloaded, Executed::No, message));
+        self.settle(&mut result);
         self.span.finish(result.as_ref());
         result
+    }
+
+    #[inline]
+    fn settle(&self, result: &mut Result<Response, Status>) {
+        let Call { request, shared, .. } = self.plan.call();
+        SentCall::of(request).settle(&*shared.request_ids, result);
     }
 
     fn finish(&mut self, mut result: Result<Response, Status>) -> Result<Response, Status> {
@@ -448,6 +455,7 @@ impl<'a> Driver<'a> {
             response.payload = ErrorDetails::after_possible_run(std::mem::take(&mut response.payload));
         }
 
+        self.settle(&mut result);
         let result = self.deadline_origin.explain_result(result);
         if self.span.is_enabled() {
             self.span.span().record("rpcnet.attempts", i64::from(self.plan.attempt_count()));

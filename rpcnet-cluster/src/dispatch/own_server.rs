@@ -5,7 +5,10 @@
 
 use std::sync::{Arc, Weak};
 
-use rpcnet::{Context, Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer};
+use rpcnet::{
+    Context, Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer,
+    private::SentCall,
+};
 use tokio::time::Instant;
 
 use super::call::ClientShared;
@@ -61,8 +64,9 @@ impl OwnServer {
             .and_then(|id| request_ids.record_attempt(now.into_std(), id, worker.instance(), first_sent_at));
         request.prior_attempt = prior;
 
+        let call = SentCall::of(&request);
         let mut timer = CallTimer::start(&mut request, now);
-        let result = self.handle.invoke_own(worker.addr.into(), self.identity.clone(), request).await;
+        let mut result = self.handle.invoke_own(worker.addr.into(), self.identity.clone(), request).await;
         timer.finish(result.as_ref());
 
         if let (Some(id), None, Err(status)) = (id, prior, &result)
@@ -70,6 +74,7 @@ impl OwnServer {
         {
             request_ids.forget(id);
         }
+        call.settle(&**request_ids, &mut result);
         result
     }
 

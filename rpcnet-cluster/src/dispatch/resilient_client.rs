@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Identity, Request, Response, ServerHandle, Status,
     metrics::CallTimer,
-    private::{Codecs, Destination, MethodLayout},
+    private::{Codecs, Destination, MethodLayout, SentRequests},
 };
 use tokio::time::Instant;
 
@@ -536,6 +536,10 @@ impl CallInvoker for ResilientClient {
 
     fn accepts_attachments(&self) -> bool {
         true
+    }
+
+    fn sent_requests(&self) -> SentRequests {
+        SentRequests::new(&self.shared.request_ids)
     }
 
     fn destination(&self) -> Destination {

@@ -58,7 +58,7 @@ pub(crate) async fn call(
         Ok(Path((service, method))) => {
             let name = format!("{service}/{method}");
             let response = gateway.call(caller, &name, dialect, &headers, body, source.shutdown()).await;
-            response.unwrap_or_else(|failure| failure.into_response(dialect))
+            response.unwrap_or_else(|failure| failure.of_request(&headers, dialect).into_response(dialect))
         }
         Err(rejection) if dialect == Dialect::Connect => rejection.into_response(),
         Err(rejection) => {

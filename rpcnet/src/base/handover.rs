@@ -96,7 +96,7 @@ impl Handover {
 
 /// The reply to a query, and to a call that may not run before a handover. It is the cause of a status with [`Executed::No`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
-#[error("the call was not run: a client hands its request id over to another worker")]
+#[error("this attempt was not run: a client hands its request id over to another worker")]
 pub struct HandoverNote {
     /// The latest turn that the server has accepted.
     pub turn: u64,

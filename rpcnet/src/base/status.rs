@@ -128,6 +128,8 @@ impl fmt::Display for Code {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Executed {
     /// The method did not run and will not run. A retry cannot repeat its effects.
+    ///
+    /// A keyed call gets `Unknown` instead if its client knows of an earlier attempt with the request id that may have run.
     No,
     /// The method may have run, may be running, or may still run.
     Unknown,
@@ -181,6 +183,8 @@ struct Inner {
     code: Code,
     reason: Reason,
     executed: Executed,
+    /// Whether this call has not run, and only an earlier one with its request id may have.
+    is_rejected_retry: bool,
     message: String,
     retry_after: Option<Duration>,
     cause: Option<Arc<dyn StdError + Send + Sync>>,
@@ -400,7 +404,17 @@ impl Status {
     /// Creates a status with another code than the one that belongs to `reason`, for example for [`Reason::Other`].
     pub fn with_code(code: Code, reason: Reason, executed: Executed, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { inner: Box::new(Inner { code, reason, executed, message, retry_after: None, cause: None }) }
+        Self {
+            inner: Box::new(Inner {
+                code,
+                reason,
+                executed,
+                is_rejected_retry: false,
+                message,
+                retry_after: None,
+                cause: None,
+            }),
+        }
     }
 
     /// Adds the underlying error.
@@ -439,7 +453,29 @@ impl Status {
     #[must_use]
     pub fn with_executed(mut self, executed: Executed) -> Self {
         self.inner.executed = executed;
+        self.inner.is_rejected_retry = false;
         self
+    }
+
+    /// Returns the status for a keyed call whose request id may have run before. With `Executed::No`, its caller could conclude
+    /// that a new id is safe. Not part of the API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_possible_run(mut self) -> Self {
+        if self.inner.executed == Executed::No {
+            self.inner.executed = Executed::Unknown;
+            self.inner.is_rejected_retry = true;
+            self.inner
+                .message
+                .push_str("; an earlier attempt with this request id may have run, so do not send a new id");
+        }
+        self
+    }
+
+    /// Returns whether the method ran in this call, whatever earlier calls with its request id did. Not part of the API.
+    #[doc(hidden)]
+    pub fn executed_in_call(&self) -> Executed {
+        if self.inner.is_rejected_retry { Executed::No } else { self.inner.executed }
     }
 
     /// Returns the kind of the failure.

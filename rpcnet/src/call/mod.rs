@@ -20,6 +20,7 @@ mod request;
 mod request_ids;
 mod response;
 mod retry_history;
+mod sent_requests;
 
 #[cfg(feature = "tower")]
 pub use self::execution_tracker::{BoxError, ResponseFuture};
@@ -35,6 +36,7 @@ pub use self::{
     request::{MethodName, Request},
     request_ids::{PriorAttempt, RequestIdTracker},
     response::Response,
+    sent_requests::{SentCall, SentRequests},
 };
 pub(crate) use self::{
     drain_notice::{DrainNotice, GracePeriod},

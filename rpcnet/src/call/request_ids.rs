@@ -8,6 +8,8 @@ use std::{
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::sent_requests::RequestHistory;
+
 /// The earlier attempts of a keyed call. Sent with a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PriorAttempt {
@@ -76,6 +78,8 @@ struct TrackedRequest<T> {
     sent_to_other_target: bool,
     /// Whether more than one attempt was made.
     retried: bool,
+    /// Whether a call has returned the result of the method.
+    has_response: bool,
 }
 
 impl<T: Copy + PartialEq> RequestIdTracker<T> {
@@ -126,6 +130,7 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
             // If another client made the first attempt, its target is not known.
             sent_to_other_target: first_sent_at.is_some(),
             retried: false,
+            has_response: false,
         };
         ids.requests.insert(id, request);
         first_sent_at.map(|time| PriorAttempt { first_sent_at: time, sent_to_other_target: true })
@@ -146,6 +151,18 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
         {
             ids.order.remove(&request.number);
         }
+    }
+}
+
+impl<T: Send> RequestHistory for RequestIdTracker<T> {
+    fn record_response(&self, id: Uuid) {
+        if let Some(request) = self.ids.lock().requests.get_mut(&id) {
+            request.has_response = true;
+        }
+    }
+
+    fn has_response(&self, id: Uuid) -> Option<bool> {
+        self.ids.lock().requests.get(&id).map(|request| request.has_response)
     }
 }
 

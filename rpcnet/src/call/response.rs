@@ -99,6 +99,8 @@ impl Response {
 pub(crate) struct ResponseExtras {
     /// Whether the handler has marked its error as not executed.
     pub(crate) is_not_executed: bool,
+    /// Whether an earlier run of the request may have taken effect nevertheless.
+    pub(crate) follows_unknown_run: bool,
     pub(crate) is_replayed: bool,
     /// The method and the worker where the handler's error began. The response carries them to the log of the client.
     pub(crate) source: Option<Box<str>>,

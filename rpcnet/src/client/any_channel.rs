@@ -5,7 +5,7 @@ use std::{any::type_name, fmt, sync::Arc};
 use super::invoker::CallInvoker;
 use crate::{
     base::Status,
-    call::{CallOptions, Request, Response},
+    call::{CallOptions, Request, Response, SentRequests},
     codec::Codecs,
     descriptor::MethodLayout,
     telemetry::span::Destination,
@@ -71,6 +71,10 @@ impl CallInvoker for AnyChannel {
         self.0.inner_accepts_attachments()
     }
 
+    fn sent_requests(&self) -> SentRequests {
+        self.0.inner_sent_requests()
+    }
+
     fn destination(&self) -> Destination {
         self.0.inner_destination()
     }
@@ -88,6 +92,7 @@ trait DynInvoker: Send + Sync {
     fn inner_options(&self) -> CallOptions;
     fn inner_codecs(&self, method: Option<&MethodLayout>) -> Codecs;
     fn inner_accepts_attachments(&self) -> bool;
+    fn inner_sent_requests(&self) -> SentRequests;
     fn inner_destination(&self) -> Destination;
     fn inner_type(&self) -> &'static str;
 }
@@ -107,6 +112,10 @@ impl<C: CallInvoker> DynInvoker for C {
 
     fn inner_accepts_attachments(&self) -> bool {
         self.accepts_attachments()
+    }
+
+    fn inner_sent_requests(&self) -> SentRequests {
+        self.sent_requests()
     }
 
     fn inner_destination(&self) -> Destination {

@@ -2,7 +2,7 @@
 
 use crate::{
     base::Status,
-    call::{CallOptions, Request, Response},
+    call::{CallOptions, Request, Response, SentRequests},
     codec::Codecs,
     descriptor::MethodLayout,
     telemetry::span::Destination,
@@ -63,6 +63,12 @@ pub trait CallInvoker: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn accepts_attachments(&self) -> bool {
         false
+    }
+
+    /// Returns the request ids that this invoker has sent, for the errors of its layers. Not part of the API.
+    #[doc(hidden)]
+    fn sent_requests(&self) -> SentRequests {
+        SentRequests::default()
     }
 
     /// Returns where the calls go, for the spans of `TraceLayer`. Not part of the API.

@@ -11,7 +11,7 @@ use tower::{Layer, Service};
 use super::{BoxError, ClientRequest, ResponseFuture};
 use crate::{
     base::{Reason, Status},
-    call::{CallOptions, ExecutionTracker, Request, Response, ready_and_call},
+    call::{CallOptions, ExecutionTracker, Request, Response, SentCall, SentRequests, ready_and_call},
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
@@ -42,6 +42,7 @@ pub trait CallInvokerExt: CallInvoker {
         let (default_options, destination) = (self.default_options(), self.destination());
         let hides_messages = self.codecs(None).named && hides_messages(type_name::<L::Service>());
         LayeredInvoker {
+            sent_requests: self.sent_requests(),
             service: layer.layer(InvokerService { invoker: self }),
             default_options,
             destination,
@@ -84,6 +85,7 @@ impl<C: CallInvoker> Service<ClientRequest> for InvokerService<C> {
 /// A `tower::Service` as a [`CallInvoker`]. Created by [`CallInvokerExt::layer`].
 #[derive(Debug, Clone)]
 pub struct LayeredInvoker<S> {
+    sent_requests: SentRequests,
     service: S,
     /// The default options of the invoker inside the layers.
     default_options: CallOptions,
@@ -107,6 +109,7 @@ where
     async fn invoke(&self, request: Request) -> Result<Response, Status> {
         let request = ClientRequest::new(request, &self.default_options, self.destination());
         let (tracker, deadline) = (request.tracker.clone(), request.deadline());
+        let call = SentCall::of(&request.request);
         let origin = request.deadline_origin;
         let response = ready_and_call(self.service.clone(), request, &tracker);
         let result = match deadline {
@@ -115,7 +118,8 @@ where
                 .await
                 .unwrap_or_else(|_| Err(deadline_exceeded(&tracker))),
         };
-        let result = result.map_err(|status| tracker.finish(status));
+        let mut result = result.map_err(|status| tracker.finish(status));
+        call.settle(&self.sent_requests, &mut result);
 
         // A layer can have a timeout of its own, which passes before the deadline.
         let is_early_error = result.is_err() && deadline.is_some_and(|deadline| Instant::now() < deadline);
@@ -133,6 +137,10 @@ where
 
     fn accepts_attachments(&self) -> bool {
         true
+    }
+
+    fn sent_requests(&self) -> SentRequests {
+        self.sent_requests.clone()
     }
 
     fn destination(&self) -> Destination {

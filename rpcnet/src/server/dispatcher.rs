@@ -375,7 +375,11 @@ fn add_error_details(response: &mut Response, layout: &MethodLayout, context: &C
 
     let read_status = || layout.http_status.get()?(&layout.err, &response.payload);
     let http_status = catch_unwind(AssertUnwindSafe(read_status)).ok().flatten();
-    let executed = if context.response_extras().is_not_executed { Executed::No } else { Executed::Yes };
+    let executed = match &*context.response_extras() {
+        extras if !extras.is_not_executed => Executed::Yes,
+        extras if extras.follows_unknown_run => Executed::Unknown,
+        _ => Executed::No,
+    };
     let details = ErrorDetails { http_status, executed };
     response.payload = details.append_to(std::mem::take(&mut response.payload));
 }

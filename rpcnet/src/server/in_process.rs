@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Status},
-    call::{AttemptTerms, PeerInfo, Request, RequestIdTracker, Response},
+    call::{AttemptTerms, PeerInfo, Request, RequestIdTracker, Response, SentCall, SentRequests},
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
@@ -108,20 +108,27 @@ impl CallInvoker for InProcessChannel {
         method.map_or(Codecs::ALL, |method| method.codecs_for(&self.dispatcher.methods))
     }
 
+    fn sent_requests(&self) -> SentRequests {
+        SentRequests::new(&self.request_ids)
+    }
+
     async fn invoke(&self, mut request: Request) -> Result<Response, Status> {
         let now = Instant::now();
         let name = request.name.clone();
+        let call = SentCall::of(&request);
         let new_id = request.tracking_id().filter(|id| self.request_ids.first_target(*id).is_none());
 
         let mut timer = CallTimer::start(&mut request, now);
         let result = self.run(request, now).await;
         timer.finish(result.as_ref());
 
-        result.map_err(|status| {
+        let mut result = result.map_err(|status| {
             if let (Some(id), Executed::No) = (new_id, status.executed()) {
                 self.request_ids.forget(id);
             }
             status.with_context(name)
-        })
+        });
+        call.settle(&*self.request_ids, &mut result);
+        result
     }
 }

@@ -27,7 +27,8 @@ use crate::{
     descriptor::MethodLayout,
     idempotency::{
         Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey,
-        RequestWithSteps, Steps, Turn, http_record_owner, store::StoredResponse,
+        RequestWithSteps, Steps, Turn, http_record_owner,
+        store::{RecordState, StoredResponse},
     },
     wire::Reservation,
 };
@@ -272,7 +273,21 @@ impl RequestDispatcher {
         }
     }
 
-    /// Returns whether the server has a store that has a record of the call, or cannot be read.
+    /// Returns whether the request of a call has a record that this server can read now.
+    #[cfg(feature = "tower")]
+    pub(super) async fn finds_record(&self, route: &Route, context: &Context, message: &Bytes) -> bool {
+        let (Ok(owner), Some(request_id)) = (self.gateways.record_owner(context), context.request_id())
+        else {
+            return false;
+        };
+        let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
+
+        let records = &self.cache.records;
+        records.has_record(records.secret().record_id(key))
+            || self.is_in_store(route, key, context, message).await.unwrap_or(false)
+    }
+
+    /// Returns true also if the store cannot be read, so that the claim reports the error.
     async fn may_be_in_store(
         &self,
         route: &Route,
@@ -280,9 +295,25 @@ impl RequestDispatcher {
         context: &Context,
         message: &Bytes,
     ) -> bool {
+        self.is_in_store(route, key, context, message).await.unwrap_or(true)
+    }
+
+    async fn is_in_store(
+        &self,
+        route: &Route,
+        key: RequestKey<'_>,
+        context: &Context,
+        message: &Bytes,
+    ) -> Result<bool, Status> {
         let records = &self.cache.records;
-        records.has_store()
-            && with_call(route, key, context, message, |call| records.may_be_in_store(call)).await
+        if !records.has_store() {
+            return Ok(false);
+        }
+
+        let claim = with_call(route, key, context, message, |call| {
+            records.store_claim(Instant::now().into_std(), call)
+        });
+        Ok(records.read_record(&claim).await? != RecordState::Missing)
     }
 
     /// Looks up the record of a request, and claims its id if it has none.
@@ -413,6 +444,7 @@ async fn execute(
     let result = Steps::apply(&execution.request.context, result).await;
     if execution.request.context.response_extras().is_not_executed {
         lease.mark_not_executed();
+        execution.request.context.response_extras().follows_unknown_run = lease.is_rerun;
     }
     drop(execution);
 
@@ -440,9 +472,10 @@ async fn await_attached(
         Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
     };
 
-    let (recorded, is_not_executed) = response.await.map_err(aborted)??;
+    let (recorded, executed) = response.await.map_err(aborted)??;
     // Each client can then try another worker, and not only that of the first call.
-    context.response_extras().is_not_executed |= is_not_executed;
+    context.response_extras().is_not_executed |= executed != Executed::Yes;
+    context.response_extras().follows_unknown_run = executed == Executed::Unknown;
     replay(&recorded, &context, convert_with)
 }
 

@@ -22,7 +22,7 @@ use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
     call::{
         AttemptTerms, CallOptions, DeadlineOrigin, Failure, FailureKind, PriorAttempt, Reply, Request,
-        Response, nested_outcome::Attempts,
+        Response, SentCall, SentRequests, nested_outcome::Attempts,
     },
     codec::{Codec, Codecs},
     descriptor::MethodLayout,
@@ -68,8 +68,9 @@ enum KeyedConnectionUse {
 impl CallInvoker for Channel {
     #[inline]
     fn invoke(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
-        self.send(request, AttemptTerms::default(), |outcome, mut timer, origin| {
-            let result = outcome.map(|reply| reply.response).or_else(Failure::into_result);
+        self.send(request, AttemptTerms::default(), |outcome, request, mut timer, origin| {
+            let mut result = outcome.map(|reply| reply.response).or_else(Failure::into_result);
+            SentCall::of(request).settle(&*self.inner.request_ids, &mut result);
             timer.finish(result.as_ref());
             origin.explain_result(result)
         })
@@ -91,6 +92,10 @@ impl CallInvoker for Channel {
         true
     }
 
+    fn sent_requests(&self) -> SentRequests {
+        SentRequests::new(&self.inner.request_ids)
+    }
+
     fn destination(&self) -> Destination {
         Destination::Server(self.address().clone().into())
     }
@@ -106,7 +111,7 @@ impl Channel {
         terms: AttemptTerms,
     ) -> impl Future<Output = Result<Reply, Failure>> + Send {
         request.borrow_mut().measure = false;
-        self.send(request, terms, |outcome, _, _| outcome)
+        self.send(request, terms, |outcome, _, _, _| outcome)
     }
 
     /// Sends a call, and passes its outcome to `finish`. A further level of `async` would copy this large future.
@@ -119,7 +124,7 @@ impl Channel {
         &self,
         mut request: impl BorrowMut<Request> + Send,
         terms: AttemptTerms,
-        finish: impl FnOnce(Result<Reply, Failure>, CallTimer, DeadlineOrigin) -> T + Send,
+        finish: impl FnOnce(Result<Reply, Failure>, &Request, CallTimer, DeadlineOrigin) -> T + Send,
     ) -> impl Future<Output = T> + Send {
         async move {
             let request: &mut Request = request.borrow_mut();
@@ -176,7 +181,7 @@ impl Channel {
                 FailureKind::Note(_) if terms.handover.is_some_and(|handover| handover.is_query()) => failure,
                 kind => Failure { kind, status: call.handle_failure(now, failure.status) },
             };
-            finish(result.map_err(explain), timer, origin)
+            finish(result.map_err(explain), call.request, timer, origin)
         }
     }
 }

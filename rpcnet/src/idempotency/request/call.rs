@@ -1,7 +1,7 @@
 //! A keyed call at its server, and its results.
 
 use crate::{
-    base::{HandoverNote, Status},
+    base::{Executed, HandoverNote, Status},
     call::RetryHistory,
     idempotency::values::{RequestKey, StoredResponse},
 };
@@ -9,8 +9,8 @@ use crate::{
 /// The result of a request, for all its calls.
 pub(crate) type SharedResult = Result<StoredResponse, Status>;
 
-/// The result for a call that has waited for the running request. True marks an error of the method as not executed.
-pub(crate) type AttachedResult = Result<(StoredResponse, bool), Status>;
+/// The result for a call that has waited for the running request. Only an error that the method has marked as not executed lacks `Yes`.
+pub(crate) type AttachedResult = Result<(StoredResponse, Executed), Status>;
 
 /// A received keyed call.
 #[derive(Debug, Clone, Copy)]

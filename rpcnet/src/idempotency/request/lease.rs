@@ -88,7 +88,11 @@ impl ExecutionLease {
 
     /// Sends the result to the waiting callers, and returns it for this one.
     pub(super) fn finish_without_running(mut self, result: SharedResult) -> SharedResult {
-        self.close(now(), RequestOutcome::NotExecuted, &result.clone().map(|recorded| (recorded, false)));
+        self.close(
+            now(),
+            RequestOutcome::NotExecuted,
+            &result.clone().map(|recorded| (recorded, Executed::Yes)),
+        );
         result
     }
 
@@ -121,7 +125,7 @@ impl ExecutionLease {
         let outcome = self.outcome_for(&result);
         let shared_result = match result {
             // Also in a rerun: a step would take an error without the mark for the recorded result.
-            Ok(response) => Ok((response, !matches!(outcome, RequestOutcome::Responded(_)))),
+            Ok(response) => Ok((response, outcome.executed())),
             Err(status) if status.executed() == Executed::No => Err(statuses::original_rejected()),
             // A retry can still find the response in the store, or complete the steps.
             Err(status) if matches!(status.reason(), Reason::StoreUnavailable | Reason::StepIncomplete) => {

@@ -292,15 +292,6 @@ impl Records {
         (self.limits.window / 2).clamp(Duration::from_millis(100), Duration::from_secs(5))
     }
 
-    /// Returns whether the store has a record of the call, or cannot be read.
-    pub(crate) fn may_be_in_store<'a>(
-        &'a self,
-        call: &KeyedCall<'_>,
-    ) -> impl Future<Output = bool> + use<'a> {
-        let claim = self.store_claim(now(), call);
-        async move { !matches!(self.read_record(&claim).await, Ok(RecordState::Missing)) }
-    }
-
     /// Returns whether this process has the request in memory.
     pub(crate) fn has_record(&self, record: RecordId) -> bool {
         self.state.lock().has_record(record)

@@ -111,6 +111,14 @@ impl StoredResponse {
 }
 
 impl RequestOutcome {
+    pub(crate) fn executed(&self) -> Executed {
+        match self {
+            Self::Responded(_) => Executed::Yes,
+            Self::Unknown => Executed::Unknown,
+            Self::NotExecuted => Executed::No,
+        }
+    }
+
     /// Derives the outcome of a request from the result of its handler.
     pub(crate) fn from_result(result: &Result<StoredResponse, &Status>) -> Self {
         match result {

@@ -1,6 +1,7 @@
 //! The layers of a server, and the future of a call that passes through them.
 
 mod expiry;
+mod keyed;
 mod queries;
 mod router_service;
 mod server_request;
@@ -84,17 +85,21 @@ pub(super) fn call(request: ServerRequest) -> HandlerFuture {
     if request.is_query() {
         return Box::pin(queries::call(request));
     }
+    if request.route.idempotency == Idempotency::Keyed {
+        return Box::pin(keyed::call(request));
+    }
     Box::pin(LayeredCall::new(request))
 }
 
 /// Passes an admitted call to the layers of `layer_once`, unless it must go to another server.
 pub(super) async fn call_once(mut request: ServerRequest) -> Result<Response, Status> {
+    request.is_admitted = true;
     if request.route.idempotency == Idempotency::Keyed {
         let context = request.context().clone();
         request.dispatcher.check_stays(&request.route, &context, &request.request.payload).await?;
+        return Box::pin(keyed::call(request)).await;
     }
 
-    request.is_admitted = true;
     LayeredCall::new(request).await
 }
 

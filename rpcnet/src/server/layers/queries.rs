@@ -28,12 +28,15 @@ struct MethodIdentities {
     is_used: bool,
 }
 
-/// Records the identities that the layers set for a query. Its context cannot keep them, because a layer that rejects the query drops it.
+/// Records the identities that the layers set for a keyed call or a query. Its context cannot keep them, because a layer that rejects the
+/// call drops it.
 #[derive(Default)]
-pub(super) struct QueryTrail {
+pub(super) struct Trail {
     pub(super) identities: Vec<Identity>,
     /// Whether a layer has read arguments that the client has omitted. Its decision then does not count.
     pub(super) lacks_arguments: bool,
+    /// Whether all layers have passed the call on.
+    pub(super) has_passed: bool,
 }
 
 /// Returns the status after which a client repeats its query with the arguments.
@@ -78,10 +81,10 @@ impl LayerIdentities {
 pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
     let (dispatcher, route) = (Arc::clone(&request.dispatcher), Arc::clone(&request.route));
     let mut context = request.context().clone();
-    let trail = Arc::clone(request.query_trail.insert(Arc::default()));
+    let trail = Arc::clone(request.trail.insert(Arc::default()));
 
     let result = LayeredCall::new(request).await;
-    let QueryTrail { mut identities, lacks_arguments } = std::mem::take(&mut *trail.lock());
+    let Trail { mut identities, lacks_arguments, .. } = std::mem::take(&mut *trail.lock());
     let rejection = match result {
         _ if lacks_arguments => return Err(omitted_arguments_error()),
         Err(status) if is_out_of_service(&status) => status,

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::{
     expiry::{end_at_expiry, expiry_code},
-    queries::{QueryTrail, omitted_arguments_error},
+    queries::{Trail, omitted_arguments_error},
 };
 use crate::{
     base::{Code, Executed, Reason, Status, align_start, time::saturating_add},
@@ -47,7 +47,7 @@ pub struct ServerRequest {
     identity_count: usize,
     /// Whether the call has left the queue, and is in the layers of `layer_once`.
     pub(super) is_admitted: bool,
-    pub(super) query_trail: Option<Arc<Mutex<QueryTrail>>>,
+    pub(super) trail: Option<Arc<Mutex<Trail>>>,
 }
 
 impl ServerRequest {
@@ -69,7 +69,7 @@ impl ServerRequest {
             tracker: ExecutionTracker::new(None),
             identity_count: 0,
             is_admitted: false,
-            query_trail: None,
+            trail: None,
         }
     }
 
@@ -131,7 +131,7 @@ impl ServerRequest {
     /// ```
     pub fn set_identity(&mut self, identity: Identity) {
         self.identity_count += 1;
-        if let Some(trail) = &self.query_trail {
+        if let Some(trail) = &self.trail {
             trail.lock().identities.push(identity.clone());
         }
         self.request.context.set_identity(identity);
@@ -168,7 +168,8 @@ impl ServerRequest {
 
     fn convert_payload(&self) -> Box<Result<Bytes, Status>> {
         let ReceivedRequest { context, payload, .. } = &self.request;
-        if let Some(trail) = self.query_trail.as_ref().filter(|_| payload == Codec::JSON_PREFIX) {
+        if let Some(trail) = self.trail.as_ref().filter(|_| self.is_query() && payload == Codec::JSON_PREFIX)
+        {
             trail.lock().lacks_arguments = true;
             return Box::new(Err(omitted_arguments_error()));
         }
@@ -192,6 +193,9 @@ impl ServerRequest {
     pub(super) async fn run(self) -> Result<Response, Status> {
         let Self { dispatcher, route, mut request, memory, shown_payload, tracker, identity_count, .. } =
             self;
+        if let Some(trail) = &self.trail {
+            trail.lock().has_passed = true;
+        }
         if identity_count > 0 && self.is_admitted {
             // Queries would look for the record of another caller.
             let message = "call rejected: a layer of `layer_once` has set the identity; add it with `ServerBuilder::layer`";

@@ -50,10 +50,16 @@ fn dump(database: &Database) -> [BTreeSet<String>; 9] {
     let transaction = database.begin_read().unwrap();
     let tables = transaction.list_tables().unwrap();
     [
-        tables.map(|table| table.name().to_owned()).filter(|name| name != VALUES.name()).collect(),
+        tables
+            .map(|table| table.name().to_owned())
+            .filter(|name| name != VALUES.name() && name != "rpcnet.journals")
+            .collect(),
         rows::<&str, u128>(database, "rpcnet.facts", |name, value| {
             format!("{name} {:?}", (name != "clock").then_some(value))
-        }),
+        })
+        .into_iter()
+        .filter(|row| !row.starts_with("stat_"))
+        .collect(),
         rows::<u128, (u8, u128, u64, u64, u64, Vec<u8>)>(database, "rpcnet.records", |id, row| {
             format!("{id} {:?}", (row.0, row.1, row.2, row.3, row.5))
         }),

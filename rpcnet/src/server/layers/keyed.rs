@@ -1,0 +1,39 @@
+//! Corrects the error of a layer that rejects the repeat of a request that has run. Its client can be another one than that of the
+//! first call, and then has no other way to find out.
+
+use std::sync::Arc;
+
+use super::{LayeredCall, ServerRequest, queries::Trail};
+use crate::{
+    base::{Executed, Reason, Status},
+    call::Response,
+};
+
+/// Passes a keyed call to the layers.
+pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
+    // Weak, so that a running call does not keep all services alive.
+    let dispatcher = Arc::downgrade(&request.dispatcher);
+    let (route, is_admitted) = (Arc::clone(&request.route), request.is_admitted);
+    let (mut context, message) = (request.context().clone(), request.request.payload.clone());
+    let trail = Arc::clone(request.trail.insert(Arc::default()));
+
+    // The other rejections before the queue must stay quick and cheap. They shed load, deny access, or send the call to another worker.
+    let rejection = match LayeredCall::new(request).await {
+        Err(status)
+            if status.executed() == Executed::No
+                && (is_admitted || status.reason() == Reason::QuotaExceeded) =>
+        {
+            status
+        }
+        result => return result,
+    };
+
+    let Trail { mut identities, has_passed, .. } = std::mem::take(&mut *trail.lock());
+    let Some(dispatcher) = dispatcher.upgrade().filter(|_| !has_passed) else { return Err(rejection) };
+    if let Some(identity) = identities.pop() {
+        context.set_identity(identity);
+    }
+
+    let has_record = Box::pin(dispatcher.finds_record(&route, &context, &message)).await;
+    Err(if has_record { rejection.after_possible_run() } else { rejection })
+}
