@@ -88,6 +88,7 @@ impl App {
     /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
     /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
+    /// | `RPCNET_REPLAY_UNTIL_EXPIRY` | `false` | without a shared store, a shutdown also uses that time to [answer repeats](ServerBuilder::replay_until_expiry) of keyed calls |
     /// | `RPCNET_ALLOW_PLAINTEXT` | `false` | whether a process without `RPCNET_SECURITY` may use other than loopback addresses |
     ///
     /// In `RPCNET_METHOD_LIMITS`, all methods of an entry share its slots. Each method follows its most specific pattern, and the last of
@@ -422,7 +423,8 @@ impl AppBuilder {
     }
 
     async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
-        let mut server = Server::builder().serve_schema();
+        let mut server =
+            Server::builder().serve_schema().replay_until_expiry(self.environment.replay_until_expiry);
 
         #[cfg(feature = "otel")]
         if crate::traces::is_started() {

@@ -50,6 +50,7 @@ pub(crate) struct Environment {
     pub(crate) store_url: Option<String>,
     pub(crate) monitoring_token: Option<String>,
     pub(crate) drain_timeout: Duration,
+    pub(crate) replay_until_expiry: bool,
     pub(crate) method_limits: Vec<LimitOverride>,
     /// Variables with the prefix that have no meaning, and are probably misspelled.
     unknown_names: Vec<String>,
@@ -99,6 +100,7 @@ impl Environment {
             store_url: vars.text("RPCNET_STORE")?,
             monitoring_token: vars.text("RPCNET_MONITORING_TOKEN")?,
             drain_timeout: Duration::from_secs(drain_seconds.unwrap_or(DRAIN_SECONDS_DEFAULT).into()),
+            replay_until_expiry: vars.flag("RPCNET_REPLAY_UNTIL_EXPIRY")?,
             method_limits: vars.method_limits("RPCNET_METHOD_LIMITS")?,
             unknown_names: vars.unread.into_keys().collect(),
             doubts: vars.doubts,

@@ -645,6 +645,16 @@ impl ServerBuilder {
         self
     }
 
+    /// Sets whether a graceful shutdown lasts until the records of keyed calls have expired, at most for its grace period. Default:
+    /// false. It has no effect with a shared [store](crate::store).
+    ///
+    /// The server runs no new request meanwhile, but answers repeats from its records. A deployment then runs no repeat twice, if the
+    /// grace period is longer than [`CacheLimits::window`]. A new process cannot use the address or the store before the end.
+    pub fn replay_until_expiry(mut self, replay: bool) -> Self {
+        self.settings.replay_until_expiry = replay;
+        self
+    }
+
     /// Adds a tower layer around every method: one of tower's, one of [`rpcnet::layer`](crate::layer), or your own. The layer
     /// that is added first is the outermost.
     ///

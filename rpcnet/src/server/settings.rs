@@ -30,6 +30,7 @@ pub(crate) struct ServerSettings {
     pub(crate) admission: OnceLock<Arc<Admission>>,
     pub(crate) shutdown_timeout: Duration,
     pub(crate) replay_during_shutdown: Option<bool>,
+    pub(crate) replay_until_expiry: bool,
     #[cfg(feature = "tower")]
     pub(crate) layers: super::layers::Layers,
     #[cfg(feature = "tower")]
@@ -53,6 +54,7 @@ impl Default for ServerSettings {
             admission: OnceLock::new(),
             shutdown_timeout: Server::SHUTDOWN_TIMEOUT_DEFAULT,
             replay_during_shutdown: None,
+            replay_until_expiry: false,
             #[cfg(feature = "tower")]
             layers: super::layers::Layers::default(),
             #[cfg(feature = "tower")]

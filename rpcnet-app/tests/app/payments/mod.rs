@@ -1,5 +1,6 @@
 //! Keyed calls to apps with quotas, full tables, deployments and outages of their store.
 
+mod drains;
 mod rejections;
 mod room;
 

@@ -69,6 +69,8 @@ pub(super) struct RecordsState {
     pub(super) running_with_store: HashMap<RecordId, Fingerprints>,
     /// The requests of `running_with_store` that wait for the lease of another process.
     pub(super) waiting_for_lease: HashSet<RecordId>,
+    /// The end of the last request that has left a record.
+    last_recorded_at: Option<Instant>,
     /// The callers that wait for a running request. It is mostly empty, and a hash map would still hash each id under the lock.
     waiters: BTreeMap<RecordId, Vec<oneshot::Sender<AttachedResult>>>,
 }
@@ -79,6 +81,7 @@ impl Records {
             table: RecordTable::new(limits, now),
             running_with_store: HashMap::new(),
             waiting_for_lease: HashSet::new(),
+            last_recorded_at: None,
             waiters: BTreeMap::new(),
         };
         let (state, attached_call_ended) = (Mutex::new(state), Arc::default());
@@ -148,6 +151,18 @@ impl Records {
             Some(store) => store.stats(),
             None => Some(self.state.lock().table.stats(now)),
         }
+    }
+
+    /// Returns the time until the records of all ended requests have expired. A store can also have those of an earlier process.
+    pub(crate) fn time_until_expiry(&self, now: Instant) -> Duration {
+        let stats = self.stats(now);
+        if stats.is_some_and(|stats| stats.entries == 0) {
+            return Duration::ZERO;
+        }
+
+        let limits = stats.and_then(|stats| stats.limits()).unwrap_or(self.limits);
+        let recorded_at = self.state.lock().last_recorded_at.unwrap_or(self.started_at);
+        limits.window.saturating_sub(now.saturating_duration_since(recorded_at))
     }
 
     /// Logs each limit that the recent calls will reach.
@@ -306,6 +321,10 @@ impl Records {
         result: &AttachedResult,
     ) {
         let mut state = self.state.lock();
+        if outcome != RequestOutcome::NotExecuted {
+            state.last_recorded_at = Some(now);
+        }
+
         if self.store.is_some() {
             state.running_with_store.remove(&record);
             state.waiting_for_lease.remove(&record);
