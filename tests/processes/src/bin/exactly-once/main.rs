@@ -16,6 +16,9 @@
 //! In a cluster, two clients repeat each other's request ids. With records in memory, such a request can run again after one of
 //! these events. The program checks that each duplicate execution has such a cause.
 //!
+//! Each worker has one slot for payments, so calls wait in its queue, and a quota that rejects one call in 50. No call may get
+//! `RequestIdReused`, and no error may report a request as not executed if its client or the quota's worker can know better.
+//!
 //! The program starts itself as the workers. Each worker writes a line to a log before and after each execution. The log is
 //! independent of the store. In the end the reported outcomes are compared with it. With PostgreSQL, requests can run again, so the
 //! committed rows of a ledger count instead, and no outcome may stay unknown.

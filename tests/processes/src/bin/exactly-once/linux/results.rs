@@ -39,6 +39,8 @@ pub(super) enum SettledOutcome {
     Responded(u64),
     NotExecuted,
     Unknown(Reason),
+    /// An error with this reason has contradicted the earlier calls.
+    Wrong(Reason),
 }
 
 impl CallerResults {
@@ -50,6 +52,10 @@ impl CallerResults {
             not_executed: Mutex::default(),
             tally: Mutex::default(),
         }))
+    }
+
+    pub(super) fn keeps_records(&self) -> bool {
+        self.0.store_kind != StoreKind::Memory
     }
 
     pub(super) fn stop(&self) {
@@ -99,13 +105,14 @@ impl CallerResults {
                 self.0.not_executed.lock().push((id, client));
             }
             SettledOutcome::Unknown(reason) => *tally.unknown.entry((reason, None)).or_default() += 1,
+            SettledOutcome::Wrong(reason) => count_wrong_error(&mut tally, id, reason),
         }
     }
 
     /// Records the repetition of a completed request. Another response than the first means that the record was lost, which is
     /// only allowed for records in memory.
     pub(super) fn record_repeat(&self, id: Uuid, first_response: u64, outcome: SettledOutcome) {
-        let keeps_records = self.0.store_kind != StoreKind::Memory;
+        let keeps_records = self.keeps_records();
         let mut tally = self.0.tally.lock();
         tally.calls += 1;
         match outcome {
@@ -113,6 +120,7 @@ impl CallerResults {
             SettledOutcome::Responded(response) if !keeps_records => {
                 self.0.responses.lock().push((id, response));
             }
+            SettledOutcome::Wrong(reason) => count_wrong_error(&mut tally, id, reason),
             // No worker could be reached.
             SettledOutcome::NotExecuted => tally.not_executed += 1,
             SettledOutcome::Unknown(reason)
@@ -129,6 +137,11 @@ impl CallerResults {
     }
 }
 
+fn count_wrong_error(tally: &mut CallTally, id: Uuid, reason: Reason) {
+    tally.contradicted_results += 1;
+    print_problem(&format!("wrong error {reason:?}"), id);
+}
+
 fn print_problem(problem: &str, id: Uuid) {
     println!("{problem}: {id}");
 }
@@ -138,11 +151,18 @@ fn print_problem(problem: &str, id: Uuid) {
 pub(super) struct FailedAttempts {
     started_at: Instant,
     executed: Executed,
+    /// Whether each worker can read a record of the request.
+    is_recorded: bool,
 }
 
 impl FailedAttempts {
     pub(super) fn new() -> Self {
-        Self { started_at: Instant::now(), executed: Executed::No }
+        Self { started_at: Instant::now(), executed: Executed::No, is_recorded: false }
+    }
+
+    /// For the repeat of a completed request. `is_known` is true if its client has sent it before, or marks it as a retry.
+    pub(super) fn of_repeat(is_known: bool, is_recorded: bool) -> Self {
+        Self { executed: if is_known { Executed::Yes } else { Executed::No }, is_recorded, ..Self::new() }
     }
 
     /// Returns whether an attempt may have run.
@@ -157,7 +177,15 @@ impl FailedAttempts {
         if matches!(reason, Reason::OutcomeUnknown | Reason::DedupWindowExceeded) {
             return Some(SettledOutcome::Unknown(reason));
         }
-        if error.executed() != Executed::No {
+
+        // All calls have equal arguments.
+        let can_know = self.may_have_run() || self.is_recorded && reason == Reason::QuotaExceeded;
+        if reason == Reason::RequestIdReused || can_know && error.executed() == Executed::No {
+            return Some(SettledOutcome::Wrong(reason));
+        }
+
+        // The handlers mark each of their own errors as not executed.
+        if error.status().is_some_and(|status| status.executed() != Executed::No) {
             self.executed = Executed::Unknown;
         }
         let is_over = self.started_at.elapsed() >= SETTLE_TIMEOUT;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::{Metadata, ServerHandle, prelude::*};
+use rpcnet::{Executed, Metadata, Reason, ServerHandle, Status, layer::AuthorizeLayer, prelude::*};
 use rpcnet_cluster::ClusterMembership;
 use rpcnet_tests::process::ChildProcess;
 use tokio::signal::unix::{SignalKind, signal};
@@ -119,6 +119,9 @@ async fn serve(
 ) -> Result<(), Box<dyn Error>> {
     let service = PaymentsServer::new(LoggingPayments { log: LogWriter::open(folder)?, process });
     let server = database::add_store(Server::builder().service(service), kind, folder, process).await?;
+    let method = if kind == StoreKind::Postgres { "Ledger/pay" } else { "Payments/pay" };
+    let server = server.slots("payments", 1, [method]).layer_once(quota(method));
+
     let Some(seed_node) = seed_node else {
         let server = server.bind(socket_address(folder)).await?;
         // The parent process waits for this line.
@@ -131,6 +134,13 @@ async fn serve(
     tokio::spawn(server.serve());
     let node = ClusterMembership::builder().bind_addr("127.0.0.1:0").seeds([seed_node]).label(label(process));
     drain_at_sigterm(node.advertise(address).join().await?, &handle).await
+}
+
+fn quota(method: &'static str) -> AuthorizeLayer {
+    AuthorizeLayer::new(move |request| match request.method() == method && fastrand::u8(..50) == 0 {
+        true => Err(Status::new(Reason::QuotaExceeded, Executed::No, "too many calls")),
+        false => Ok(()),
+    })
 }
 
 async fn drain_at_sigterm(node: ClusterMembership, server: &ServerHandle) -> Result<(), Box<dyn Error>> {

@@ -41,8 +41,8 @@ impl Client {
 #[derive(Clone)]
 pub(super) struct ClusterCaller {
     clients: [Client; 2],
-    /// The last completed requests of all callers, with their responses.
-    completed: Arc<Mutex<VecDeque<(Uuid, u64)>>>,
+    /// The last completed requests of all callers, with their responses and clients.
+    completed: Arc<Mutex<VecDeque<(Uuid, u64, usize)>>>,
     results: CallerResults,
 }
 
@@ -82,10 +82,10 @@ impl ClusterCaller {
 
     /// Sends a new request, or the duplicate of one.
     async fn pay(&self, id: Uuid, client: usize, rng: &mut Rng) {
-        let outcome = self.call_until_settled(id, client, true, rng).await;
+        let outcome = self.call_until_settled(id, client, None, rng).await;
         if let SettledOutcome::Responded(response) = outcome {
             let mut completed = self.completed.lock();
-            completed.push_back((id, response));
+            completed.push_back((id, response, client));
             if completed.len() > COMPLETED_MAX {
                 completed.pop_front();
             }
@@ -99,21 +99,26 @@ impl ClusterCaller {
             let completed = self.completed.lock();
             rng.choice(completed.iter()).copied()
         };
-        if let Some((id, response)) = request {
-            let outcome = self.call_until_settled(id, client, false, rng).await;
+        if let Some((id, response, first_client)) = request {
+            let outcome = self.call_until_settled(id, client, Some(first_client), rng).await;
             self.results.record_repeat(id, response, outcome);
         }
     }
 
-    /// Retries a call until its outcome is known.
+    /// Retries a call until its outcome is known. `first_client` is set for the repeat of a completed request.
     async fn call_until_settled(
         &self,
         id: Uuid,
         client: usize,
-        may_stop: bool,
+        first_client: Option<usize>,
         rng: &mut Rng,
     ) -> SettledOutcome {
-        let mut failed = FailedAttempts::new();
+        let may_stop = first_client.is_none();
+        let mut failed = match first_client {
+            Some(first) => FailedAttempts::of_repeat(first == client, self.results.keeps_records()),
+            None => FailedAttempts::new(),
+        };
+
         loop {
             match self.clients[client].pay(id, 5).await {
                 Ok(response) => return SettledOutcome::Responded(response),

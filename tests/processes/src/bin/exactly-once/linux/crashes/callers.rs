@@ -1,4 +1,4 @@
-//! The callers. They retry each call until its outcome is known, and repeat completed requests.
+//! The callers. They retry each call until its outcome is known, and repeat running and completed requests.
 
 use std::time::{Duration, Instant};
 
@@ -9,29 +9,45 @@ use uuid::Uuid;
 
 use super::super::{
     results::{CallerResults, FailedAttempts, SettledOutcome},
-    worker::PaymentsClient,
+    worker::{PaymentsClient, client_metadata},
 };
 
 pub(super) struct RetryingCaller {
     address: String,
+    /// The number of the client in the log of the executions.
+    number: usize,
     client: PaymentsClient<Channel>,
     results: CallerResults,
 }
 
 impl RetryingCaller {
     pub(super) fn new(address: &str, results: &CallerResults) -> Self {
-        Self { address: address.to_owned(), client: connect_lazily(address), results: results.clone() }
+        Self {
+            address: address.to_owned(),
+            number: 0,
+            client: connect_lazily(address),
+            results: results.clone(),
+        }
     }
 
     pub(super) async fn call_until_stopped(mut self, mut rng: Rng) {
         let mut completed = Vec::new();
+        let mut other = Self { number: 1, ..Self::new(&self.address, &self.results) };
         while !self.results.is_stopped() {
             let id = Uuid::from_u128(rng.u128(..));
-            let outcome = self.call_until_settled(id, None, &mut rng).await;
+            let (mut other_rng, has_duplicate) = (rng.fork(), rng.u32(0..4) == 0);
+            let duplicate = async {
+                if has_duplicate {
+                    let outcome = other.call_until_settled(id, None, &mut other_rng).await;
+                    other.results.record(id, other.number, outcome);
+                }
+            };
+
+            let (outcome, ()) = tokio::join!(self.call_until_settled(id, None, &mut rng), duplicate);
             if let SettledOutcome::Responded(response) = outcome {
                 completed.push((id, response, Instant::now()));
             }
-            self.results.record(id, 0, outcome);
+            self.results.record(id, self.number, outcome);
             if rng.u32(0..3) == 0 && !completed.is_empty() {
                 let (id, response, completed_at) = completed[rng.usize(0..completed.len())];
                 let outcome = self.call_until_settled(id, Some(completed_at), &mut rng).await;
@@ -56,10 +72,12 @@ impl RetryingCaller {
         first_sent_at: Option<Instant>,
         rng: &mut Rng,
     ) -> SettledOutcome {
-        let (sent_at, mut failed) = (first_sent_at.unwrap_or_else(Instant::now), FailedAttempts::new());
+        let sent_at = first_sent_at.unwrap_or_else(Instant::now);
+        let mut failed =
+            first_sent_at.map_or_else(FailedAttempts::new, |_| FailedAttempts::of_repeat(true, true));
         loop {
-            let mut options = CallOptions::new();
-            if failed.may_have_run() || first_sent_at.is_some() {
+            let mut options = CallOptions::new().metadata(client_metadata(self.number));
+            if failed.may_have_run() {
                 options = options.first_sent_at(sent_at);
             }
             match self.client.with(options).pay(id, 5).await {
