@@ -1,6 +1,5 @@
 //! Utilities that the tests and the test tools share.
 
-mod memory_database;
 #[cfg(target_os = "linux")]
 pub mod process;
 #[cfg(target_os = "linux")]
@@ -8,5 +7,3 @@ pub mod redis;
 pub mod repository;
 pub mod rolling;
 pub mod secrets;
-
-pub use memory_database::MemoryDatabase;

@@ -3,7 +3,10 @@
 use std::{fmt, sync::Arc};
 
 use rpcnet::{AppError, Identity};
-use rpcnet_cluster::{ResilientClient, testkit::AppHost};
+use rpcnet_cluster::{
+    ResilientClient,
+    testkit::{AppHost, TestStore},
+};
 
 use super::TestApp;
 use crate::{App, AppBuilder, StartError, process};
@@ -27,11 +30,12 @@ pub struct TestAppBuilder {
     host: AppHost,
     vars: Vec<(String, String)>,
     identity: Option<Identity>,
+    store: Option<TestStore>,
 }
 
 impl TestAppBuilder {
     pub(super) fn new(host: AppHost) -> Self {
-        Self { host, vars: Vec::new(), identity: None }
+        Self { host, vars: Vec::new(), identity: None, store: None }
     }
 
     /// Sets one of the [variables](App::from_env). The app does not read those of the test's process.
@@ -48,6 +52,13 @@ impl TestAppBuilder {
     /// A worker needs one for [access rules](App::allow). As with mutual TLS, it then rejects clients without an identity.
     pub fn identity(mut self, identity: &str) -> Self {
         self.identity = Some(Identity::new(identity));
+        self
+    }
+
+    /// Keeps the records of the app's keyed calls in a shared store, such as [`TestCluster::store`](super::TestCluster::store). It takes the
+    /// place of `RPCNET_STORE`.
+    pub fn store(mut self, store: &TestStore) -> Self {
+        self.store = Some(store.connect(&self.host.cluster, &self.host.label));
         self
     }
 
@@ -132,9 +143,13 @@ impl TestAppBuilder {
             ("RPCNET_SEEDS", Vec::from_iter(seeds.iter().map(ToString::to_string)).join(",")),
         ];
         let vars = self.vars.iter().map(|(name, value)| (name.as_str(), value.clone()));
+        let vars = vars.filter(|(name, _)| self.store.is_none() || *name != "RPCNET_STORE");
 
         let mut settings = App::from_vars(defaults.into_iter().chain(vars))?;
         settings.is_simulated = true;
+        if let Some(store) = self.store.clone() {
+            settings = settings.with_server(|server| server.store(store));
+        }
         Ok(self.use_memory_network(settings))
     }
 

@@ -35,7 +35,7 @@ mod app;
 mod builder;
 
 use rpcnet_cluster::testkit::AppHost;
-pub use rpcnet_cluster::testkit::{TestCluster, for_each_seed};
+pub use rpcnet_cluster::testkit::{TestCluster, TestStore, for_each_seed};
 
 pub use self::{app::TestApp, builder::TestAppBuilder};
 

@@ -14,6 +14,7 @@
 //! | a network partition starts | [`TestCluster::partition`] |
 //! | a link fails in both directions or in one | [`TestCluster::disconnect`], [`TestCluster::disconnect_one_way`] |
 //! | a node cannot renew its [leases](TestNode::leases) | [`TestNode::disconnect_from_lease_store`] |
+//! | the shared store of keyed calls fails, or is slow | [`TestStore::stop`], [`TestStore::set_latency`] |
 //! | all links work again | [`TestCluster::heal`] |
 //! | datagrams are lost | [`TestCluster::set_loss`] |
 //!
@@ -48,7 +49,9 @@ mod app_host;
 mod event_recorder;
 mod lease_store;
 mod node;
+mod record_table;
 mod seeded_runs;
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -72,7 +75,7 @@ use self::{
     lease_store::{LEASE_STORE_IP, LeaseTable, TestLeaseStore},
     node::RunningNode,
 };
-pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
+pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed, store::TestStore};
 use crate::{ClusterMembership, base::NodeId, lease::Leases};
 
 #[doc(hidden)]
@@ -118,6 +121,7 @@ pub struct TestCluster {
     created_at: Instant,
     nodes: Arc<Mutex<ClusterNodes>>,
     leases: Arc<Mutex<LeaseTable>>,
+    store: TestStore,
     request_ids: SeededRequestIds,
 }
 
@@ -154,6 +158,7 @@ impl TestCluster {
             created_at: Instant::now(),
             nodes: Arc::new(Mutex::new(nodes)),
             leases: Arc::default(),
+            store: TestStore::new("the store of a test cluster"),
             request_ids: SeededRequestIds::new(seed),
         }
     }
@@ -187,6 +192,11 @@ impl TestCluster {
             store_host: self.network.host(LEASE_STORE_IP),
         };
         Leases::new(store).holder(label)
+    }
+
+    /// Returns the shared store of the cluster. A worker keeps the records of its keyed calls there if its builder gets it with `store`.
+    pub fn store(&self) -> TestStore {
+        self.store.clone()
     }
 
     /// Waits until each running node sees exactly the running nodes, and the current tags and readiness of each app.

@@ -9,7 +9,7 @@ use rpcnet::{DrainReport, Server, ServerBuilder, ServerHandle};
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
-    CONVERGENCE_TIMEOUT, GOSSIP_PORT, RPC_PORT, TestCluster,
+    CONVERGENCE_TIMEOUT, GOSSIP_PORT, RPC_PORT, TestCluster, TestStore,
     event_recorder::{EventRecorder, RecordedEvent},
     lease_store::LEASE_STORE_IP,
     visible_labels,
@@ -111,6 +111,12 @@ impl TestNodeBuilder {
     pub fn serve(mut self, services: impl FnOnce(ServerBuilder) -> ServerBuilder) -> Self {
         self.server = Some(services(self.server.take().unwrap_or_else(Server::builder)));
         self
+    }
+
+    /// Keeps the records of the node's keyed calls in a shared store, such as [`TestCluster::store`]. Default: in its memory.
+    pub fn store(self, store: &TestStore) -> Self {
+        let connection = store.connect(&self.cluster, &self.label);
+        self.serve(|server| server.store(connection))
     }
 
     /// Encrypts the node's gossip; see [`ClusterMembershipBuilder::keyring`].

@@ -3,6 +3,7 @@
 mod drains;
 mod rejections;
 mod room;
+mod shared_store;
 
 use std::{
     sync::{

@@ -69,6 +69,23 @@ impl MemoryHost {
         Ok(socket)
     }
 
+    /// Waits while this host is paused, and returns whether its packets reach `to`. Returns an error if it was killed. For `TestStore`.
+    #[doc(hidden)]
+    pub async fn reaches(&self, to: IpAddr) -> io::Result<bool> {
+        let shared = &self.network.shared;
+        loop {
+            let changed = shared.connectivity_changed.notified();
+            {
+                let net = shared.state.lock();
+                net.check_alive(self.ip, self.epoch)?;
+                if !net.faults.is_paused(self.ip) {
+                    return Ok(!net.faults.is_disconnected(self.ip, to));
+                }
+            }
+            changed.await;
+        }
+    }
+
     /// Connects to a listener. Waits while the link is broken in either direction or one of the hosts is paused.
     async fn open_connection(&self, to: SocketAddr) -> io::Result<MemoryStream> {
         let shared = &self.network.shared;

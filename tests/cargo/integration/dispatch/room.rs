@@ -3,14 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use rpcnet::prelude::*;
-use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry};
+use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry, testkit::TestStore};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
 
 use super::{ComputeClient, ComputeCluster, ComputeHandler, HandlerBehavior, ms, worker_node};
-use crate::keyed::shared_store::SharedStore;
 
 fn one_slot(server: rpcnet::ServerBuilder) -> rpcnet::ServerBuilder {
     server.slots("jobs", 1, ["*"])
@@ -330,9 +329,9 @@ async fn cluster_with_a_favourite() -> ComputeCluster {
         }
     }
 
-    let store = Arc::new(SharedStore::renewed());
+    let store = TestStore::new("shared");
     let balancer = rpcnet_cluster::Balancer::custom(|| First);
-    ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(Arc::clone(&store))).await
+    ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(store.clone())).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -367,8 +366,8 @@ async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
 
 #[tokio::test(start_paused = true)]
 async fn keyed_calls_run_once_when_a_worker_with_other_records_joins_a_shared_store() {
-    let store = Arc::new(SharedStore::renewed());
-    let serve = |server: rpcnet::ServerBuilder| server.store(Arc::clone(&store));
+    let store = TestStore::new("shared");
+    let serve = |server: rpcnet::ServerBuilder| server.store(store.clone());
     let fixture = ComputeCluster::with_settings(2, LoadBalancing::PeakEwma, |node| node, serve).await;
     let compute = ComputeClient::new(fixture.client());
     let charge = async |id| compute.charge(Uuid::from_u128(id)).await.unwrap();

@@ -14,12 +14,13 @@ use rpcnet::{
     prelude::*,
     private::{FailureKind, Handover, HandoverStep},
 };
-use rpcnet_cluster::{LoadBalancing, testkit::TestNode};
-use rpcnet_tests::MemoryDatabase;
+use rpcnet_cluster::{
+    LoadBalancing,
+    testkit::{TestNode, TestStore},
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ComputeCluster, ms};
-use crate::keyed::shared_store::SharedStore;
 
 /// Shorter than the silence that closes a connection.
 const PAUSE: Duration = ms(12_000);
@@ -50,10 +51,10 @@ impl Reports for Printer {
 }
 
 async fn start(has_store: bool) -> ComputeCluster {
-    let store = Arc::new(SharedStore::renewed());
+    let store = TestStore::new("shared");
     let serve = |server: ServerBuilder| {
         let server = server.service(ReportsServer::new(Printer));
-        if has_store { server.store(Arc::clone(&store)) } else { server }
+        if has_store { server.store(store.clone()) } else { server }
     };
     ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await
 }
@@ -107,7 +108,7 @@ async fn other_calls_get_the_result_of_the_paused_worker() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_does_not_move_to_a_worker_with_other_records() {
-    let store = std::cell::Cell::new(Some(Arc::new(SharedStore::renewed())));
+    let store = std::cell::Cell::new(Some(TestStore::new("shared")));
     let serve = |server| {
         store.take().into_iter().fold(server, ServerBuilder::store).service(ReportsServer::new(Printer))
     };
@@ -126,9 +127,9 @@ async fn a_rejected_takeover_is_repeated() {
         1 => Err(Status::new(Reason::StoreUnavailable, Executed::No, "the store is restarting")),
         _ => Ok(()),
     });
-    let store = Arc::new(SharedStore::renewed());
+    let store = TestStore::new("shared");
     let serve = |server: ServerBuilder| {
-        server.service(ReportsServer::new(Printer)).store(Arc::clone(&store)).layer(rejects_second.clone())
+        server.service(ReportsServer::new(Printer)).store(store.clone()).layer(rejects_second.clone())
     };
     let fixture = ComputeCluster::with_settings(2, LoadBalancing::Random, |node| node, serve).await;
 
@@ -145,7 +146,7 @@ async fn a_takeover_that_meets_a_note_is_not_repeated() {
         Ok(())
     });
 
-    let store = MemoryDatabase::default();
+    let store = TestStore::new("shared");
     let serve = |server: ServerBuilder| {
         server.service(ReportsServer::new(Printer)).store(store.clone()).layer(counts_arrivals.clone())
     };

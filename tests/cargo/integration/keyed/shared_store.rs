@@ -24,16 +24,11 @@ use tracing::{
 
 const ID: Uuid = Uuid::from_u128(7);
 
-/// A custom store that all workers share.
+/// A user's store that all workers share. Unlike `TestStore`, it has only the required methods.
 #[derive(Debug, Default)]
-pub(crate) struct SharedStore(Mutex<BTreeMap<RecordId, StoredRequest>>, Option<Duration>);
+pub(crate) struct SharedStore(Mutex<BTreeMap<RecordId, StoredRequest>>);
 
 impl SharedStore {
-    /// Creates a store that asks for renewals, by which a server knows that other processes use it too.
-    pub(crate) fn renewed() -> Self {
-        Self(Mutex::default(), Some(LEASE_DURATION / 3))
-    }
-
     pub(crate) fn record_count(&self) -> usize {
         self.0.lock().len()
     }
@@ -54,10 +49,6 @@ const STORE_AGE: Duration = Duration::from_secs(86_400);
 impl RecordStore for SharedStore {
     fn secret(&self) -> [u8; 16] {
         [7; 16]
-    }
-
-    fn renew_interval(&self) -> Option<Duration> {
-        self.1
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {

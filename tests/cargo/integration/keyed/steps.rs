@@ -11,14 +11,13 @@ use parking_lot::Mutex;
 use rpcnet::{
     AnyChannel, CacheLimits, Channel, Code, Executed, Identity, Reason, Server, ServerBuilder, Status,
     prelude::*,
-    store::{
-        Claim, ClaimResult, ClaimedRecord, RecordId, RecordStore, RedbStore, RequestOutcome, StoreError,
-        StoreFuture, StoredResponse,
-    },
+    store::{ClaimedRecord, RedbStore, RequestOutcome, StoredResponse},
     transport::{BoxFuture, memory::MemoryNetwork},
 };
-use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
-use rpcnet_tests::MemoryDatabase;
+use rpcnet_cluster::{
+    ResilientClient,
+    testkit::{TestCluster, TestStore},
+};
 use tokio::time::{sleep, timeout};
 
 const ID: Uuid = Uuid::from_u128(7);
@@ -134,7 +133,7 @@ fn in_memory() -> ServerBuilder {
     Server::builder()
 }
 
-fn with_store(store: &MemoryDatabase) -> ServerBuilder {
+fn with_store(store: &TestStore) -> ServerBuilder {
     Server::builder().store(store.clone())
 }
 
@@ -243,7 +242,7 @@ async fn an_error_of_the_called_method_is_a_response() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_another_identity_continues_and_other_clients_are_denied() {
-    let (bank, store) = (Bank::failing(&[2; 4]), MemoryDatabase::default());
+    let (bank, store) = (Bank::failing(&[2; 4]), TestStore::new("shop"));
     let server = with_store(&store).allow_steps(["checkout/*"]);
     let clients = bank.remote(server, ["checkout/1", "checkout/2", "search/1", ""]).await;
     let [first, second, others @ ..] =
@@ -323,14 +322,13 @@ async fn a_step_with_other_arguments_does_not_run() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_marked_retry() {
-    let (bank, of_shop, of_bank) =
-        (Bank::failing(&[2; 4]), MemoryDatabase::default(), MemoryDatabase::default());
+    let (bank, of_shop, of_bank) = (Bank::failing(&[2; 4]), TestStore::new("shop"), TestStore::new("bank"));
     let [first, second] =
         [(); 2].map(|()| checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps));
     let as_retry = CallOptions::new().first_sent_at(tokio::time::Instant::now().into_std());
 
     assert_needs_retry(first.place(ID).await);
-    of_bank.expire_records();
+    of_bank.lose_records();
     sleep(SECOND).await;
 
     for shop in [first, second.with(as_retry)] {
@@ -342,11 +340,10 @@ async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_m
 #[tokio::test(start_paused = true)]
 async fn an_unmarked_retry_after_a_crash_does_not_repeat_a_step_whose_record_has_expired() {
     for (window, charges) in [(10 * SECOND, &[1][..]), (100 * SECOND, &[1, 2])] {
-        let (bank, of_shop, of_bank) =
-            (Bank::default(), MemoryDatabase::default(), MemoryDatabase::default());
+        let (bank, of_shop, of_bank) = (Bank::default(), TestStore::new("shop"), TestStore::new("bank"));
         crash_after_first_step(&of_shop, bank.local(with_store(&of_bank))).await;
         sleep(60 * SECOND).await;
-        of_bank.expire_records_after(window);
+        of_bank.set_window(window);
 
         let result =
             checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps).place(ID).await;
@@ -357,67 +354,43 @@ async fn an_unmarked_retry_after_a_crash_does_not_repeat_a_step_whose_record_has
     }
 }
 
-async fn crash_after_first_step(store: &MemoryDatabase, payments: Payments) {
-    let connection = store.connect();
+async fn crash_after_first_step(store: &TestStore, payments: Payments) {
+    let cluster = TestCluster::new(1);
+    let connection = store.connect(&cluster, "shop");
+    let process = cluster.node("shop").start().await;
     let shop = checkout(with_store(&connection), payments, |ctx, payments| async move {
         ctx.step("goods", |id| payments.charge(id, 1)).await?;
         std::future::pending().await
     });
     tokio::spawn(async move { shop.place(ID).await });
     sleep(2 * SECOND).await;
-    connection.set_suspended(true);
+    process.kill();
 }
 
 #[tokio::test(start_paused = true)]
 async fn unmarked_retries_do_not_repeat_a_step_after_the_store_was_full() {
-    let (bank, store) = (Bank::failing(&[2; 99]), MemoryDatabase::default());
+    let (bank, store) = (Bank::failing(&[2; 99]), TestStore::new("shop"));
+    store.set_window(60 * SECOND);
     for round in 0..10 {
         let shop = checkout(with_store(&store), bank.local(with_store(&store)), two_steps);
         shop.place(ID).await.unwrap_err();
 
         store.set_full(round < 6);
         sleep(20 * SECOND).await;
-        store.expire_records_after(60 * SECOND);
     }
     assert_eq!(bank.charges(), [1]);
 }
 
-/// A store whose claims fail after `is_broken` is set.
-#[derive(Debug, Default, Clone)]
-struct BreakingStore {
-    records: MemoryDatabase,
-    is_broken: Arc<Mutex<bool>>,
-}
-
-impl RecordStore for BreakingStore {
-    fn secret(&self) -> [u8; 16] {
-        self.records.secret()
-    }
-
-    fn renew_interval(&self) -> Option<Duration> {
-        self.records.renew_interval()
-    }
-
-    fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
-        if *self.is_broken.lock() {
-            return Box::pin(async { Err(StoreError::unavailable(std::io::Error::other("out of memory"))) });
-        }
-        self.records.claim(claim)
-    }
-
-    fn finish<'a>(&'a self, id: RecordId, fence: u64, outcome: &'a RequestOutcome) -> StoreFuture<'a, ()> {
-        self.records.finish(id, fence, outcome)
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_failed_write_of_the_step_log_counts_as_an_error_of_the_store() {
-    let store = BreakingStore::default();
+    let store = TestStore::new("shop");
     let payments = Bank::default().local(in_memory());
-    let is_broken = Arc::clone(&store.is_broken);
+    let breaking = store.clone();
     let script = Script(Box::new(move |ctx| {
-        *is_broken.lock() = true;
-        Box::pin(two_steps(ctx, payments.clone()))
+        // The store works again before the outcome is recorded.
+        let store = breaking.clone();
+        store.stop();
+        Box::pin(two_steps(ctx, payments.clone()).inspect(move |_| store.start()))
     }));
 
     let network = MemoryNetwork::new(1);
@@ -434,19 +407,19 @@ async fn a_failed_write_of_the_step_log_counts_as_an_error_of_the_store() {
 
 #[tokio::test(start_paused = true)]
 async fn unmarked_retries_on_new_replicas_during_a_long_outage_do_not_repeat_a_step() {
-    let (bank, store) = (Bank::failing(&[2; 99]), MemoryDatabase::default());
+    let (bank, store) = (Bank::failing(&[2; 99]), TestStore::new("shop"));
+    store.set_window(60 * SECOND);
     for _ in 0..10 {
         let shop = checkout(with_store(&store), bank.local(with_store(&store)), two_steps);
         assert_eq!(shop.place(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
         sleep(20 * SECOND).await;
-        store.expire_records_after(60 * SECOND);
     }
     assert_eq!(bank.charges(), [1]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rerun_of_a_request_that_has_reached_no_step_runs_all_steps() {
-    let (bank, store) = (Bank::default(), MemoryDatabase::default());
+    let (bank, store) = (Bank::default(), TestStore::new("shop"));
     let payments = bank.local(with_store(&store));
     let broken = checkout(with_store(&store), payments.clone(), |_, _| async { panic!("a bug") });
     for _ in 0..2 {
@@ -459,7 +432,7 @@ async fn a_rerun_of_a_request_that_has_reached_no_step_runs_all_steps() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rerun_on_another_replica_that_skips_a_step_has_no_result() {
-    let (bank, store) = (Bank::default(), MemoryDatabase::default());
+    let (bank, store) = (Bank::default(), TestStore::new("shop"));
     let payments = || bank.local(with_store(&store));
 
     crash_after_first_step(&store, payments()).await;
@@ -506,7 +479,7 @@ async fn a_nested_call_outside_of_a_step_gets_no_options() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_does_not_run_again_after_its_record_in_memory_is_lost() {
-    let (bank, store, cluster) = (Bank::failing(&[2; 99]), MemoryDatabase::default(), TestCluster::new(1));
+    let (bank, store, cluster) = (Bank::failing(&[2; 99]), TestStore::new("shop"), TestCluster::new(1));
     let start_bank = |name| {
         cluster
             .node(name)
@@ -532,18 +505,15 @@ async fn a_step_does_not_run_again_after_its_record_in_memory_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn a_handler_cannot_ignore_a_step_without_a_response() {
     let bank = Bank::failing(&[1; 4]);
-    let shop = checkout(
-        with_store(&MemoryDatabase::default()),
-        bank.local(in_memory()),
-        |ctx, payments| async move {
+    let shop =
+        checkout(with_store(&TestStore::new("shop")), bank.local(in_memory()), |ctx, payments| async move {
             assert!(ctx.step("card", |id| payments.charge(id, 1)).await.is_err());
             assert!(ctx.step("other card", |id| payments.charge(id, 2)).await.is_err());
 
-            let commit = ClaimedRecord::from_context(&ctx, &MemoryDatabase::default());
+            let commit = ClaimedRecord::from_context(&ctx, &TestStore::new("shop"));
             assert!(commit.unwrap_err().to_string().contains("has no response"));
             Ok(())
-        },
-    );
+        });
     assert_needs_retry(shop.place(ID).await);
     assert!(bank.charges().is_empty());
 }
@@ -610,10 +580,10 @@ async fn the_function_of_a_step_cannot_hide_the_failure_of_its_call() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_after_the_commit_is_refused() {
-    let server = with_store(&MemoryDatabase::default());
+    let server = with_store(&TestStore::new("shop"));
     let shop = checkout(server, Bank::default().local(in_memory()), |ctx, payments| async move {
         let response = StoredResponse::from_result::<(), ()>(Ok(&()))?;
-        ClaimedRecord::from_context(&ctx, &MemoryDatabase::default())?
+        ClaimedRecord::from_context(&ctx, &TestStore::new("shop"))?
             .report(RequestOutcome::Responded(response));
         two_steps(ctx, payments).await
     });

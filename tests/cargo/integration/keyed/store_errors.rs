@@ -10,11 +10,11 @@ use rpcnet::{
     },
     transport::memory::MemoryNetwork,
 };
-use rpcnet_tests::MemoryDatabase;
+use rpcnet_cluster::testkit::TestStore;
 
 /// A store that cannot read what the transaction of a handler has committed.
-#[derive(Debug, Default, Clone)]
-struct UnreadableCommits(MemoryDatabase);
+#[derive(Debug, Clone)]
+struct UnreadableCommits(TestStore);
 
 impl RecordStore for UnreadableCommits {
     fn secret(&self) -> [u8; 16] {
@@ -50,7 +50,7 @@ impl Orders for UnreadableCommits {
 async fn counts_a_failed_read_of_a_commit() {
     let network = MemoryNetwork::new(1);
     let address = SocketAddr::from(([10, 0, 0, 1], 7000));
-    let store = UnreadableCommits::default();
+    let store = UnreadableCommits(TestStore::new("orders"));
 
     let server = Server::builder().store(store.clone()).transport(network.host(address.ip()));
     let server = server.service(OrdersServer::new(store)).bind(address).await.unwrap();

@@ -12,16 +12,12 @@ use std::{
 use fastrand::Rng;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rpcnet::{
-    Context,
-    store::{ClaimedRecord, StoredResponse},
-};
-use rpcnet_app::testkit::{TestApp, TestCluster, TestClusterExt};
+use rpcnet::Context;
+use rpcnet_app::testkit::{TestApp, TestCluster, TestClusterExt, TestStore};
 use rpcnet_simulators::orders::{
     customer::{self, CUSTOMERS, Order, Violation},
     services::{Database, Row, ShopError, TIERS, wire},
 };
-use rpcnet_tests::MemoryDatabase;
 use tokio::time::sleep;
 
 use crate::{Report, in_virtual_time, sweep};
@@ -58,7 +54,7 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
 async fn run_shop(seed: u64) -> (Vec<Order>, Vec<Violation>) {
     let mut random = Rng::with_seed(seed);
     let cluster = TestCluster::new(seed);
-    let database = ShopDatabase::default();
+    let database = ShopDatabase { records: cluster.store(), rows: Arc::default() };
     cluster.network().set_latency(Duration::from_millis(random.u64(0..5)));
 
     let mut workers = Vec::new();
@@ -109,11 +105,12 @@ struct Worker {
 impl Worker {
     async fn start(cluster: &TestCluster, database: &ShopDatabase, number: usize) -> Self {
         let tier = TIERS[number % TIERS.len()];
-        let database = database.connect();
+        let label = format!("{tier}-{number}");
+        let database =
+            ShopDatabase { records: database.records.connect(cluster, &label), ..database.clone() };
         let is_broken = Arc::default();
 
-        let app =
-            cluster.app(&format!("{tier}-{number}")).identity(&format!("spiffe://shop/{tier}/{number}"));
+        let app = cluster.app(&label).identity(&format!("spiffe://shop/{tier}/{number}"));
         let app = app.start(|settings| {
             wire(settings, database.records.clone(), database.clone(), Arc::clone(&is_broken))
         });
@@ -129,16 +126,13 @@ impl Worker {
                 if kind == 0 {
                     let _ = self.app.drain().await;
                 }
-                self.database.records.set_suspended(true);
                 self.app.kill();
                 fault_ends.await;
                 Self::start(&cluster, &self.database, self.number + TIERS.len() * REPLICAS).await;
             }
             3 | 4 => {
-                self.database.records.set_suspended(true);
                 self.app.pause();
                 fault_ends.await;
-                self.database.records.set_suspended(false);
                 self.app.resume();
             }
             5 => {
@@ -152,26 +146,16 @@ impl Worker {
 }
 
 /// The connection of one process to the records and the rows.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct ShopDatabase {
-    records: MemoryDatabase,
+    records: TestStore,
     rows: Arc<Mutex<Vec<Row>>>,
-}
-
-impl ShopDatabase {
-    /// Returns the connection of another process.
-    fn connect(&self) -> Self {
-        Self { records: self.records.connect(), rows: Arc::clone(&self.rows) }
-    }
 }
 
 impl Database for ShopDatabase {
     async fn commit(&self, ctx: &Context, row: Row) -> Result<Row, ShopError> {
-        let claimed = ClaimedRecord::from_context(ctx, &self.records).map_err(ShopError::failed)?;
-        let response = StoredResponse::from_result::<_, ShopError>(Ok(&row)).map_err(ShopError::failed)?;
-
         // Both writes are one transaction, because no other task can run between them.
-        self.records.commit(&claimed, response).await.map_err(ShopError::failed)?;
+        self.records.commit(ctx, &row).await.map_err(ShopError::failed)?;
         self.rows.lock().push(row.clone());
         Ok(row)
     }

@@ -15,7 +15,6 @@ mod losses;
 mod plan;
 mod run;
 mod services;
-mod store;
 mod worker;
 
 use std::{collections::BTreeMap, ops::Range, panic::catch_unwind};

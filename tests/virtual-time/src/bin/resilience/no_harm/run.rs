@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
-    sync::Arc,
 };
 
 use parking_lot::Mutex;
@@ -12,7 +11,7 @@ use rpcnet_app::{AppBuilder, testkit::TestAppBuilder};
 use rpcnet_cluster::{LoadBalancing, Resilience, ResilientClient};
 use tokio::{sync::Semaphore, time::Instant};
 
-use super::{history::History, plan::Plan, store::Store};
+use super::{history::History, plan::Plan};
 
 #[derive(Debug)]
 pub(super) struct Run {
@@ -20,7 +19,7 @@ pub(super) struct Run {
     /// The time 0 of the plan and of the history.
     pub(super) epoch: Instant,
     pub(super) history: Mutex<History>,
-    pub(super) shared_store: Arc<Store>,
+    pub(super) shared_store: TestStore,
     pub(super) worker_ips: Mutex<BTreeMap<usize, IpAddr>>,
     /// The addresses of the running processes of the first tier.
     pub(super) listed: watch::Sender<BTreeSet<SocketAddr>>,
@@ -35,7 +34,7 @@ impl Run {
         Self {
             epoch,
             history: Mutex::default(),
-            shared_store: Arc::new(Store::shared()),
+            shared_store: TestStore::new("shared"),
             worker_ips: Mutex::default(),
             listed: watch::Sender::default(),
             hosts: plan.workers.iter().map(|_| Semaphore::new(1)).collect(),

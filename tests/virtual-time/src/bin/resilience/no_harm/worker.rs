@@ -1,11 +1,11 @@
 //! A worker of a run: its app, and the events of its life.
 
-use std::{future::ready, sync::Arc};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use rpcnet::{CacheLimits, ServerBuilder};
 use rpcnet_app::{
     App, AppBuilder, StartError,
-    testkit::{TestApp, TestCluster, TestClusterExt},
+    testkit::{TestApp, TestCluster, TestClusterExt, TestStore},
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -17,7 +17,6 @@ use super::{
     services::{
         CatalogServer, FeedServer, JobsServer, LedgerServer, OrdersServer, PaymentsServer, StockServer,
     },
-    store::Store,
 };
 
 /// More than the downloads that a plan has at once.
@@ -115,11 +114,15 @@ fn add_store(server: ServerBuilder, run: &Run, worker: usize) -> ServerBuilder {
         (limits.entries_max, limits.caller_percent) = (*entries_max, 100);
     }
 
-    match run.plan.records {
-        Records::Memory => server.cache_limits(limits),
-        Records::OwnStores => server.store(Store::of_worker(worker)),
-        Records::SharedStore => server.store(Arc::clone(&run.shared_store)),
-    }
+    let store = match run.plan.records {
+        Records::Memory => return server.cache_limits(limits),
+        Records::OwnStores => TestStore::of_one_worker(&worker.to_string()),
+        Records::SharedStore => run.shared_store.clone(),
+    };
+
+    // The checker expects that a call takes the time of its handler.
+    store.set_latency(Duration::ZERO);
+    server.store(store)
 }
 
 fn add_services(app: App, handler: Handler, tier: usize) -> App {

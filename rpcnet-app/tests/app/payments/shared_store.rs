@@ -1,0 +1,60 @@
+//! The shared store of a test cluster.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn the_test_store_conforms() {
+    rpcnet::store::conformance::check_store(async |window| {
+        let store = TestStore::new("bank");
+        store.set_window(window);
+        store
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_survive_their_worker_and_an_outage_of_the_store() {
+    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let store = cluster.store();
+    let old = bank.start(cluster.app("old").store(&store).var("RPCNET_REPLAY_UNTIL_EXPIRY", true)).await;
+    let client = caller(&cluster, "first").await;
+    client.charge(id(1), 0).await.unwrap();
+
+    bank.start(cluster.app("new").store(&store)).await;
+    tokio::time::timeout(5 * SECOND, old.drain()).await.unwrap().unwrap();
+
+    store.stop();
+    assert_eq!(failure(client.charge(id(1), 0).await), (Reason::StoreUnavailable, Executed::Unknown));
+    assert_eq!(failure(client.charge(id(2), 0).await), (Reason::StoreUnavailable, Executed::No));
+
+    store.start();
+    store.set_latency(2 * SECOND);
+    let (unaware, started_at) = (caller(&cluster, "second").await, Instant::now());
+    unaware.charge(id(1), 0).await.unwrap();
+    assert_eq!((bank.charge_count(), store.record_count(), started_at.elapsed().as_secs()), (1, 1, 2));
+
+    bank.is_over_quota.store(true, Relaxed);
+    assert_eq!(
+        failure(caller(&cluster, "third").await.charge(id(1), 0).await),
+        (Reason::QuotaExceeded, Executed::Unknown)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_is_paused_killed_or_cut_off_loses_its_claim() {
+    let faults: [fn(&TestCluster, &TestApp); 3] =
+        [|_, app| app.pause(), |_, app| app.kill(), |cluster, app| cluster.network().cut_off(app.ip())];
+
+    for fault in faults {
+        let (cluster, bank) = (TestCluster::new(1), Bank::default());
+        let worker = bank.start(cluster.app("bank").store(&cluster.store())).await;
+        let client = caller(&cluster, "shop").await;
+        tokio::spawn(async move { client.charge(id(1), 8).await });
+        sleep(SECOND).await;
+        fault(&cluster, &worker);
+
+        let other = Server::builder().service(CardsServer::new(bank)).store(cluster.store());
+        let repeat = CardsClient::new(other.in_process().unwrap()).charge(id(1), 8).await;
+        assert_eq!(failure(repeat), (Reason::OutcomeUnknown, Executed::Unknown));
+    }
+}
