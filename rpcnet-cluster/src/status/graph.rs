@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
-    diagnosis::{ejected, failing_method, list_names, long_queue},
+    diagnosis::{ejected, failing_method, full_store_problem, list_names, long_queue},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -168,14 +168,14 @@ impl<'a> CallGraph<'a> {
 
         // An ejected worker gets too few calls for a measurement, and its method can look healthy.
         let names = BTreeSet::from_iter(rows.iter().map(|(name, _)| *name).filter(|_| target.is_some()));
-        let mut ejections =
-            Vec::from_iter(names.into_iter().flat_map(|name| self.0[name].ejected_workers(name)));
+        let mut ejections = Vec::from_iter(names.iter().flat_map(|name| self.0[*name].ejected_workers(name)));
         ejections.retain(|ejection| {
             !causes
                 .iter()
                 .any(|cause| cause.method == ejection.method && cause.workers.contains(&ejection.workers[0]))
         });
         causes.extend(ejections);
+        causes.extend(names.iter().find_map(|name| self.0[*name].full_store(name)));
 
         CallTree {
             methods: rows
@@ -288,6 +288,18 @@ impl Method<'_> {
             method: name.to_owned(),
             workers: vec![(*worker).to_owned()],
             problem: long_queue(name, status)?,
+        })
+    }
+
+    /// Returns a warning, because a discarded response fails only a later retry.
+    fn full_store(&self, name: &str) -> Option<Cause> {
+        let full =
+            self.served.iter().filter_map(|(worker, status, _)| Some((worker, status.full_store.as_ref()?)));
+        let problem = full_store_problem(full.clone().next()?.1);
+        Some(Cause {
+            method: name.to_owned(),
+            workers: full.map(|(worker, _)| (*worker).to_owned()).collect(),
+            problem,
         })
     }
 

@@ -81,3 +81,19 @@ async fn a_gateway_waits_only_for_room_that_comes_before_the_deadline() {
     sleep(293 * SECOND).await;
     assert_contains(charge_with_http(&gateway, "second", false).await, &["200 OK"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn why_names_the_limit_that_discards_responses() {
+    let cluster = TestCluster::new(1);
+    Bank::default().start(cluster.app("bank").var("RPCNET_STORE", "memory?bytes_max=201000")).await;
+    let client = cluster.app("shop").connect().await.unwrap().client();
+
+    let cards = CardsClient::new(client.clone());
+    tokio::spawn(async move {
+        for number in 0.. {
+            tokio::join!(cards.charge(id(number), 0), sleep(SECOND / 20)).0.unwrap();
+        }
+    });
+    sleep(6 * SECOND).await;
+    assert_contains(client.why("Cards").await, &["100 % of `bytes_max`", "its window is 300 s"]);
+}

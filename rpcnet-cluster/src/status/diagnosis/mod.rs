@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-pub(super) use self::server::failing_method;
 pub use self::server::long_queue;
+pub(super) use self::server::{failing_method, full_store_problem};
 use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
 use crate::{
     base::{DRAINING_TAG, NOT_READY_TAG},

@@ -84,7 +84,7 @@ impl Evidence {
     }
 }
 
-fn full_store_problem(
+pub(in crate::status) fn full_store_problem(
     FullStore { setting, fill, oldest_response_seconds, window_seconds }: &FullStore,
 ) -> Problem {
     let text = format!(

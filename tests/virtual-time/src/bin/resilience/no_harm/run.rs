@@ -8,6 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::private::watch;
 use rpcnet_app::{AppBuilder, testkit::TestAppBuilder};
+use rpcnet_cluster::testkit::TestStore;
 use rpcnet_cluster::{LoadBalancing, Resilience, ResilientClient};
 use tokio::{sync::Semaphore, time::Instant};
 
