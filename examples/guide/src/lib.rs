@@ -49,6 +49,7 @@ mod resume;
 mod return_types;
 mod streams;
 mod tenants;
+mod test_store;
 mod testing;
 mod threats;
 mod tls;

@@ -129,6 +129,13 @@ class Prometheus(unittest.TestCase):
         (RUN / "alert_tests.yml").write_text(yaml.safe_dump(tests))
         run("promtool", "test", "rules", RUN / "alert_tests.yml")
 
+    def test_a_full_store_fires_its_alert_only_until_its_records_have_expired(self):
+        store = [("rpc_ready", "", "1x20"), ("rpc_store_fill_ratio", 'limit="bytes_max"', "1x20"), ("rpc_store_window_seconds", "", "300x20")]
+        cases = [("81x20", ["RpcNetStoreAlmostFull"]), ("81+60x20", [])]
+        tests = [rules_test([*store, ("rpc_store_oldest_response_age_seconds", "", ages)], alerts) for ages, alerts in cases]
+        (RUN / "store_alert_tests.yml").write_text(yaml.safe_dump({"rule_files": ["alerts.yml"], "tests": tests}))
+        run("promtool", "test", "rules", RUN / "store_alert_tests.yml")
+
     def test_timeouts_and_rejections_fire_alerts_but_single_unknown_methods_do_not(self):
         tests = {"rule_files": ["alerts.yml"], "tests": [http_test(*case) for case in HTTP_CASES]}
         (RUN / "http_alert_tests.yml").write_text(yaml.safe_dump(tests))

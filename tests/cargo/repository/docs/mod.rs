@@ -10,5 +10,6 @@ mod metrics;
 mod plots;
 mod references;
 mod settings;
+mod store_urls;
 mod svg;
 mod tutorial;
