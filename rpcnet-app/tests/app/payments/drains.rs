@@ -56,7 +56,7 @@ async fn a_new_caller_gets_a_replay_late_in_the_default_window() {
 
 #[tokio::test(start_paused = true)]
 async fn the_drain_ends_with_the_last_record_or_with_its_time() {
-    for (calls, drain_seconds, expected) in [(0, 60, 2..5), (1, 60, 30..33), (1, 20, 21..23)] {
+    for (calls, drain_seconds, expected) in [(0, 60, 2..5), (1, 60, 29..31), (1, 20, 21..23)] {
         let (warnings, cluster) = (Warnings::capture(), TestCluster::new(1));
         let worker = Bank::default().start(replaying(cluster.app("bank"), drain_seconds)).await;
         for number in 0..calls {

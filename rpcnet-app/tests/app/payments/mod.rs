@@ -6,6 +6,7 @@ mod room;
 mod shared_store;
 
 use std::{
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -13,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use axum::http::Request;
+use axum::{extract::ConnectInfo, http::Request};
 use parking_lot::Mutex;
 use rpcnet::{Executed, Reason, Status, layer::AuthorizeLayer, prelude::*};
 use rpcnet_app::{App, AppBuilder, testkit::*};
@@ -104,6 +105,8 @@ async fn gateway(cluster: &TestCluster) -> TestApp {
 
 /// Returns the status, the headers and the body of the response.
 async fn send(app: &TestApp, request: axum::http::request::Builder, body: &str) -> String {
+    let request =
+        request.header("host", "localhost").extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
     let request = request.header("content-type", "application/json").body(body.to_owned()).unwrap();
     let (head, body) = app.http().service().call(request).await.unwrap().into_parts();
     let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await.unwrap();

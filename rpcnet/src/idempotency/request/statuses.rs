@@ -97,7 +97,7 @@ fn overloaded(limits: &CacheLimits, caller_limit_reached: bool, retry_after: Dur
 fn store_full(caller_limit_reached: bool, retry_after: Duration) -> Status {
     let limit = match caller_limit_reached {
         true => format!(
-            "this caller has used its share of the {RecordsFull} (limits: `entries_max` and `caller_percent` of the store)"
+            "this caller has used its share of the {RecordsFull} (`entries_max` and `caller_percent` in the limits of the store)"
         ),
         false => format!("all {RecordsFull} are in use (limit: `entries_max` in the limits of the store)"),
     };

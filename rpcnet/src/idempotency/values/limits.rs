@@ -8,7 +8,7 @@ use std::time::Duration;
 /// so the largest one is refused first, and each greedy one leaves a fifth to the next.
 const OPEN_PERCENT: u8 = 80;
 
-/// With [`WhenFull::BestEffort`], a caller below this share of all records, in percent, never loses its own newer records first.
+/// With [`WhenFull::BestEffort`], a caller below this share of all records, in percent, takes room from the largest one.
 const BEST_EFFORT_PERCENT_MIN: u8 = 25;
 
 /// The behavior for new keyed calls when the limit of records is reached.
@@ -27,8 +27,9 @@ pub enum WhenFull {
     /// No record is removed before its window has passed.
     #[default]
     Strict,
-    /// Removes the oldest record of an ended request: if the caller has reached its share, its own oldest one. Records
-    /// of running requests stay. If there are no others, new calls are rejected as with [`Strict`](Self::Strict).
+    /// Removes the oldest record of an ended request: if the caller has reached its share, its own oldest one, and else
+    /// that of a caller which exceeds its automatic share. Records of
+    /// running requests stay. If there are no others, new calls are rejected as with [`Strict`](Self::Strict).
     ///
     /// **A request whose record was removed can run twice.** A retry that carries the time of its first attempt is
     /// rejected, unless its method has `on_unknown = "rerun"`. A repeat without this time runs like a new request.
@@ -85,6 +86,20 @@ pub struct CacheLimits {
     pub when_full: WhenFull,
 }
 
+/// The record that must expire or be removed before a new one has room.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Eviction {
+    pub(crate) oldest_of: OldestOf,
+    pub(crate) caller_limit_reached: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum OldestOf {
+    Caller,
+    LargestCaller,
+    All,
+}
+
 impl Default for CacheLimits {
     fn default() -> Self {
         Self {
@@ -121,12 +136,23 @@ impl CacheLimits {
         (left - percent_of(left, 100 - OPEN_PERCENT)).max(share_min)
     }
 
-    /// Returns how many of its own records a caller must give up for a new one, if it has `held` of all `entries`.
-    ///
-    /// A share shrinks when other callers grow. A caller above it gives up two, so that it shrinks too.
-    pub(crate) fn own_records_to_remove(&self, held: usize, entries: usize) -> usize {
-        let share = self.caller_entries_max(entries.saturating_sub(held));
-        if held == 0 || share >= self.entries_max { 0 } else { (held + 1).saturating_sub(share).min(2) }
+    /// Decides about a new record of a caller that has `held` of all `entries`. Returns `None` if there is free room.
+    pub(crate) fn eviction_for(&self, held: usize, of_largest: usize, entries: usize) -> Option<Eviction> {
+        let has_used_share = |held: usize| {
+            let share = self.caller_entries_max(entries.saturating_sub(held));
+            held > 0 && held >= share && share < self.entries_max
+        };
+
+        let caller_limit_reached = has_used_share(held);
+        let oldest_of = match (self.has_fixed_shares(), self.when_full) {
+            _ if !caller_limit_reached && entries < self.entries_max => return None,
+            // An automatic share grows when any record expires.
+            (false, WhenFull::Strict) => OldestOf::All,
+            _ if caller_limit_reached => OldestOf::Caller,
+            (false, WhenFull::BestEffort) if has_used_share(of_largest) => OldestOf::LargestCaller,
+            _ => OldestOf::All,
+        };
+        Some(Eviction { oldest_of, caller_limit_reached })
     }
 
     /// Returns the size of the responses that one caller may have. They need no reserve, because the largest caller loses them first.

@@ -11,11 +11,14 @@ pub(super) use self::error::unknown_version_cause;
 pub(crate) use self::key::{
     Fingerprints, HashSecret, RequestKey, http_record_owner, share_owner, step_record_owner,
 };
-pub(super) use self::stats::{Room, Usage};
 pub use self::{
     error::StoreError,
     key::{CallerId, Fingerprint, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},
     stats::KeyedCallStats,
+};
+pub(super) use self::{
+    limits::{Eviction, OldestOf},
+    stats::{Room, Usage},
 };

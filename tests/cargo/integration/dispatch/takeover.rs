@@ -16,7 +16,7 @@ use rpcnet::{
 };
 use rpcnet_cluster::{
     LoadBalancing,
-    testkit::{TestNode, TestStore},
+    testkit::{TestNode, TestNodeBuilder, TestStore},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -52,11 +52,11 @@ impl Reports for Printer {
 
 async fn start(has_store: bool) -> ComputeCluster {
     let store = TestStore::new("shared");
-    let serve = |server: ServerBuilder| {
-        let server = server.service(ReportsServer::new(Printer));
-        if has_store { server.store(store.clone()) } else { server }
-    };
-    ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await
+    let node = |node: TestNodeBuilder| if has_store { node.store(&store) } else { node };
+    ComputeCluster::with_settings(3, LoadBalancing::Random, node, |server| {
+        server.service(ReportsServer::new(Printer))
+    })
+    .await
 }
 
 fn client(fixture: &ComputeCluster, attempts_max: u32) -> ReportsClient<rpcnet_cluster::ResilientClient> {
@@ -128,10 +128,10 @@ async fn a_rejected_takeover_is_repeated() {
         _ => Ok(()),
     });
     let store = TestStore::new("shared");
-    let serve = |server: ServerBuilder| {
-        server.service(ReportsServer::new(Printer)).store(store.clone()).layer(rejects_second.clone())
-    };
-    let fixture = ComputeCluster::with_settings(2, LoadBalancing::Random, |node| node, serve).await;
+    let serve =
+        |server: ServerBuilder| server.service(ReportsServer::new(Printer)).layer(rejects_second.clone());
+    let fixture =
+        ComputeCluster::with_settings(2, LoadBalancing::Random, |node| node.store(&store), serve).await;
 
     let (result, elapsed) = with_pause(&fixture, client(&fixture, 3).render(Uuid::from_u128(1), false)).await;
     assert!(result.is_ok() && elapsed < PAUSE, "{result:?} after {elapsed:?}");

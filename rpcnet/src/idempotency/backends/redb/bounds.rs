@@ -8,7 +8,10 @@ use super::{
     tables::{LargestCallers, RecordRow, RedbError, STATE_RESPONDED, STATE_RESPONSE_DISCARDED},
     transaction::{RecordTransaction, millis},
 };
-use crate::idempotency::{interface::ClaimResult, values::WhenFull};
+use crate::idempotency::{
+    interface::ClaimResult,
+    values::{Eviction, OldestOf, WhenFull},
+};
 
 impl RecordTransaction<'_> {
     /// The maximum number of expired records that one claim removes. A claim adds at most one, so the backlog still
@@ -54,21 +57,17 @@ impl RecordTransaction<'_> {
     /// not possible.
     pub(super) fn make_room(&mut self, caller: u64) -> Result<Option<ClaimResult>, RedbError> {
         let (held, _) = self.caller_usage(caller)?;
+        let (of_largest, _) = self.caller_usage(self.header.with_most_entries)?;
+        let eviction =
+            self.limits.eviction_for(held as usize, of_largest as usize, self.header.entries as usize);
+        let Some(Eviction { oldest_of, caller_limit_reached }) = eviction else { return Ok(None) };
 
-        match self.limits.own_records_to_remove(held as usize, self.header.entries as usize) {
-            0 if self.header.entries < self.limits.entries_max as u64 => Ok(None),
-            0 => {
-                let oldest = self.ended.first()?.map(|(key, _)| key.value());
-                self.evict_oldest(oldest, false)
-            }
-            count => {
-                let full = self.evict_oldest(self.oldest_of(caller)?, true)?;
-                if count > 1 {
-                    self.evict_oldest(self.oldest_of(caller)?, true)?;
-                }
-                Ok(full)
-            }
-        }
+        let oldest = match oldest_of {
+            OldestOf::Caller => self.oldest_of(caller)?,
+            OldestOf::LargestCaller => self.oldest_of(self.header.with_most_entries)?,
+            OldestOf::All => self.ended.first()?.map(|(key, _)| key.value()),
+        };
+        self.evict_oldest(oldest, caller_limit_reached)
     }
 
     /// Returns the end time and the id of a caller's oldest record.

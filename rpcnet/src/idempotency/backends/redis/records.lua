@@ -335,18 +335,19 @@ local function count_records(caller)
     return math.min(count, listed)
 end
 
--- Returns nil if there is room for another record.
+local function has_used_share(caller)
+    local count = caller and caller_entries_max < entries_max and count_records(caller) or 0
+    return count > 0 and count >= share_of(count)
+end
+
+-- Returns nil if there is room for another record. See `CacheLimits::eviction_for`.
 local function make_room(caller)
-    local count = caller_entries_max < entries_max and count_records(caller) or 0
-    local excess = count - share_of(count)
-    if count > 0 and excess >= 0 then
-        local full = evict_oldest(key('ended:' .. caller), '1')
-        -- A share shrinks when other callers grow.
-        if excess > 0 then evict_oldest(key('ended:' .. caller), '1') end
-        return full
-    end
-    if entries >= entries_max then return evict_oldest(key('ended'), '0') end
-    return nil
+    local is_automatic = caller_entries_min < caller_entries_max
+    if has_used_share(caller) then return evict_oldest(key(is_automatic and not best_effort and 'ended' or 'ended:' .. caller), '1') end
+    if entries < entries_max then return nil end
+
+    local largest = is_automatic and best_effort and redis.call('HGET', meta, 'stat_largest')
+    return evict_oldest(key(has_used_share(largest) and 'ended:' .. largest or 'ended'), '0')
 end
 
 -- The last element is the time span for which the records are complete.

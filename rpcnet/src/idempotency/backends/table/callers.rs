@@ -152,10 +152,13 @@ impl CallerTable {
         self.by_bytes.last().map(|(_, caller)| *caller)
     }
 
-    /// Returns the highest number of records of a caller, among those that are still adding records.
+    /// Returns the caller with the most records. Another one takes its place only when it adds a record.
+    pub(super) fn with_most_entries(&self) -> Option<&CallerUsage> {
+        self.callers.get(self.with_most_entries as usize)?.as_ref()
+    }
+
     pub(super) fn most_entries(&self) -> usize {
-        let caller = self.callers.get(self.with_most_entries as usize).and_then(Option::as_ref);
-        caller.map_or(0, |caller| caller.entries)
+        self.with_most_entries().map_or(0, |caller| caller.entries)
     }
 
     /// Discards the oldest response of a caller, but keeps its record. Returns the number of bytes freed.

@@ -26,8 +26,8 @@ use self::{
 use crate::idempotency::{
     interface::ClaimResult,
     values::{
-        CacheLimits, CallerId, Fingerprints, KeyedCallStats, RecordId, RequestOutcome, Room, StoredResponse,
-        Usage, WhenFull,
+        CacheLimits, CallerId, Eviction, Fingerprints, KeyedCallStats, OldestOf, RecordId, RequestOutcome,
+        Room, StoredResponse, Usage, WhenFull,
     },
 };
 
@@ -228,28 +228,15 @@ impl RecordTable {
 
     /// Makes room for one more record. Returns `Some` if this is not possible.
     fn make_room(&mut self, now: Instant, caller: CallerId) -> Option<ClaimResult> {
-        let index = self.callers.find(caller);
-        let held = index.map_or(0, |index| self.callers[index].entries);
+        let own = self.callers.find(caller).map(|index| &self.callers[index]);
+        let held = own.map_or(0, |own| own.entries);
+        let Eviction { oldest_of, caller_limit_reached } =
+            self.limits.eviction_for(held, self.callers.most_entries(), self.len())?;
 
-        match self.limits.own_records_to_remove(held, self.len()) {
-            0 if self.len() < self.limits.entries_max => None,
-            0 => self.evict_oldest(now, None),
-            count => {
-                let full = self.evict_oldest(now, index);
-                if count > 1 && held > 1 {
-                    self.evict_oldest(now, index);
-                }
-                full
-            }
-        }
-    }
-
-    /// Removes the oldest record of `caller`, or of all callers, if it has expired or the table is `BestEffort`.
-    /// Returns `Some` if no record can be removed.
-    fn evict_oldest(&mut self, now: Instant, caller: Option<u32>) -> Option<ClaimResult> {
-        let oldest = match caller {
-            Some(caller) => self.callers[caller].oldest(),
-            None => self.callers.oldest(),
+        let oldest = match oldest_of {
+            OldestOf::Caller => own.and_then(CallerUsage::oldest),
+            OldestOf::LargestCaller => self.callers.with_most_entries().and_then(CallerUsage::oldest),
+            OldestOf::All => self.callers.oldest(),
         };
         let expires_at = oldest.map(|index| self.expires_at(index));
         match oldest {
@@ -264,7 +251,7 @@ impl RecordTable {
                 // If all requests are still running, it is not known when there will be room.
                 let wait = expires_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
                 let retry_after = wait.max(Duration::from_millis(1));
-                Some(ClaimResult::Full { retry_after, caller_limit_reached: caller.is_some() })
+                Some(ClaimResult::Full { retry_after, caller_limit_reached })
             }
         }
     }

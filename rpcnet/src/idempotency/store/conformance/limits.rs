@@ -162,21 +162,29 @@ async fn three_greedy_callers_leave_room_for_a_fourth(open_cache: OpenCache<'_>)
     }
     assert_eq!(replay(&cache, &call_by(Some(&Identity::new("first")), 0)).await, Ok(response(1)));
 
+    let refused = begin_call(&cache, &call_by(Some(&Identity::new("second")), 99)).await;
+    let until_first_expiry = Some(Duration::from_secs(250));
+    assert!(
+        matches!(&refused, KeyedCallAction::Return(Err(status)) if status.retry_after() == until_first_expiry),
+        "{refused:?}"
+    );
+
     tokio::time::advance(2 * CacheLimits::default().window).await;
     assert_eq!(stats_of(&cache).await.full_limit(), None, "the records have expired");
 }
 
-async fn greedy_caller_gives_room_back_with_best_effort(open_cache: OpenCache<'_>) {
+async fn greedy_callers_take_no_record_of_a_modest_one_with_best_effort(open_cache: OpenCache<'_>) {
     let cache = open_cache(CacheLimits {
         entries_max: 20,
         when_full: WhenFull::BestEffort,
         ..CacheLimits::default()
     });
-    make_calls(&cache, "greedy", 100..120, 1).await;
-    for id in 0..8 {
-        make_calls(&cache, "modest", id..id + 1, 1).await;
-        assert_eq!(make_calls(&cache, "greedy", 2 * id..2 * id + 2, 1).await, 2);
+    make_calls(&cache, "modest", 0..1, 1).await;
+    for caller in ["first", "second", "third"] {
+        assert_eq!(make_calls(&cache, caller, 0..20, 1).await, 20);
     }
+
+    make_calls(&cache, "modest", 1..5, 1).await;
     assert_eq!(replay(&cache, &call_by(Some(&Identity::new("modest")), 0)).await, Ok(response(1)));
 }
 
@@ -223,7 +231,7 @@ pub(crate) async fn check_conformance(open_cache: OpenCache<'_>) {
     check_records(async || open_cache(CacheLimits::default())).await;
     limits_are_enforced(open_cache).await;
     three_greedy_callers_leave_room_for_a_fourth(open_cache).await;
-    greedy_caller_gives_room_back_with_best_effort(open_cache).await;
+    greedy_callers_take_no_record_of_a_modest_one_with_best_effort(open_cache).await;
     stats_show_the_fill_and_the_discarded_responses(open_cache).await;
     full_store_accepts_and_keeps_a_journal(open_cache).await;
     each_caller_has_a_share_and_anonymous_callers_have_one_together(open_cache).await;
