@@ -44,12 +44,13 @@ impl Failure {
         Self { http_status: Some(status), ..self }
     }
 
-    /// Includes the earlier attempts of a request that its headers mark as the retry of a keyed call. A method's own error
-    /// already does, because its server has the record.
+    /// Includes the earlier attempts of a keyed call, which its headers or its server report. A method's own error already does.
     pub(crate) fn of_request(mut self, headers: &axum::http::HeaderMap, dialect: Dialect) -> Self {
         let is_keyed_retry =
             ["idempotency-key", "rpcnet-retry-age-ms"].iter().all(|name| headers.contains_key(*name));
-        if is_keyed_retry && dialect == Dialect::Plain && self.method_error.is_none() {
+        let may_have_run = is_keyed_retry && dialect == Dialect::Plain
+            || rpcnet::private::Sentence::EarlierAttempt.is_in(&self.status);
+        if may_have_run && self.method_error.is_none() {
             self.status = self.status.after_possible_run();
         }
         self
@@ -161,7 +162,6 @@ impl Failure {
 // mistake, with which the call has not run.
 pub fn status_code(status: &Status) -> StatusCode {
     match (status.reason(), status.executed_in_call()) {
-        (Reason::QuotaExceeded, Executed::Unknown) => StatusCode::TOO_MANY_REQUESTS,
         (Reason::PermissionDenied, Executed::No) => StatusCode::FORBIDDEN,
         (Reason::UnknownMethod, Executed::No) => StatusCode::NOT_FOUND,
         (Reason::MessageTooLarge, Executed::No) => StatusCode::PAYLOAD_TOO_LARGE,

@@ -30,6 +30,8 @@ pub(super) struct AttemptLog {
     pub(super) has_new_note: bool,
     /// Whether a worker has left the call to the worker of this process.
     pub(super) runs_at_port: bool,
+    /// Whether the program or a handover has shown that another client may have run the request id.
+    pub(super) has_foreign_attempt: bool,
 }
 
 impl AttemptLog {
@@ -44,6 +46,7 @@ impl AttemptLog {
             notes: Vec::new(),
             has_new_note: false,
             runs_at_port: false,
+            has_foreign_attempt: false,
         }
     }
 

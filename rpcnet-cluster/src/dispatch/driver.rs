@@ -442,7 +442,9 @@ impl<'a> Driver<'a> {
     #[inline]
     fn settle(&self, result: &mut Result<Response, Status>) {
         let Call { request, shared, .. } = self.plan.call();
-        SentCall::of(request).settle(&*shared.request_ids, result);
+        SentCall::of(request)
+            .marked(self.plan.log().has_foreign_attempt)
+            .settle(&*shared.request_ids, result);
     }
 
     fn finish(&mut self, mut result: Result<Response, Status>) -> Result<Response, Status> {

@@ -69,10 +69,13 @@ impl OwnServer {
         let mut result = self.handle.invoke_own(worker.addr.into(), self.identity.clone(), request).await;
         timer.finish(result.as_ref());
 
-        if let (Some(id), None, Err(status)) = (id, prior, &result)
+        if let (Some(id), Err(status)) = (id, &result)
             && status.executed() == Executed::No
         {
-            request_ids.forget(id);
+            request_ids.record_rejection(id);
+            if prior.is_none() {
+                request_ids.forget(id);
+            }
         }
         call.settle(&**request_ids, &mut result);
         result

@@ -83,6 +83,7 @@ pub(super) struct Release {
     pub(super) has_searched: bool,
     /// The preceding workers that have denied access.
     pub(super) denied: Vec<NodeId>,
+    pub(super) has_found_record: bool,
     pub(super) tie: Option<Tie>,
     pub(super) asked: BTreeSet<u64>,
 }
@@ -107,7 +108,15 @@ pub(super) enum Tie {
 impl Release {
     /// Sends the attempt to a worker that can have its record. If it has none and was missed, it returns a note.
     pub(super) fn to_record(worker: Arc<Endpoint>, turn: u64) -> Self {
-        Self { worker, turn, has_searched: false, denied: Vec::new(), tie: None, asked: BTreeSet::new() }
+        Self {
+            worker,
+            turn,
+            has_searched: false,
+            denied: Vec::new(),
+            has_found_record: false,
+            tie: None,
+            asked: BTreeSet::new(),
+        }
     }
 }
 
@@ -259,6 +268,7 @@ impl<'a> Turn<'a> {
             turn: self.number,
             has_searched: self.has_searched,
             denied,
+            has_found_record: false,
             tie: None,
             asked: self.asked.clone(),
         };

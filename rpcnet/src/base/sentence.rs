@@ -23,6 +23,9 @@ pub enum Sentence {
     NotThisProtocol,
     /// An `Overloaded` server lacks room for the record of a new request. It still replays the other ones.
     RecordsFull,
+    /// A rejected call has a request id that may have run before. Its reason and its `Executed::No` must stay, because the clients of
+    /// all releases select the next worker by them.
+    EarlierAttempt,
 }
 
 impl Sentence {
@@ -35,6 +38,7 @@ impl Sentence {
             Self::Starting => "is starting",
             Self::NotThisProtocol => "does not speak the RpcNet protocol",
             Self::RecordsFull => "request records",
+            Self::EarlierAttempt => "an earlier attempt with this request id may have run",
         }
     }
 
@@ -56,7 +60,16 @@ mod tests {
 
     #[test]
     fn the_sentences_are_fixed() {
-        let all = [RunsAtPort, NotKeyed, OtherCluster, NotJoined, Starting, NotThisProtocol, RecordsFull];
+        let all = [
+            RunsAtPort,
+            NotKeyed,
+            OtherCluster,
+            NotJoined,
+            Starting,
+            NotThisProtocol,
+            RecordsFull,
+            EarlierAttempt,
+        ];
         let lines = all.map(|sentence| format!("{sentence:?}: {sentence}\n"));
         assert_eq!(lines.concat(), include_str!("../../fixtures/sentences.txt"));
     }

@@ -462,14 +462,24 @@ impl Status {
     #[doc(hidden)]
     #[must_use]
     pub fn after_possible_run(mut self) -> Self {
-        if self.inner.executed == Executed::No {
-            self.inner.executed = Executed::Unknown;
-            self.inner.is_rejected_retry = true;
-            self.inner
-                .message
-                .push_str("; an earlier attempt with this request id may have run, so do not send a new id");
+        if self.inner.executed != Executed::No {
+            return self;
         }
-        self
+
+        self.inner.executed = Executed::Unknown;
+        self.inner.is_rejected_retry = true;
+        self.with_earlier_attempt()
+    }
+
+    /// Adds the sentence by which a server reports a possible earlier run to its client.
+    pub(crate) fn with_earlier_attempt(self) -> Self {
+        let sentence = super::Sentence::EarlierAttempt;
+        if sentence.is_in(&self) {
+            return self;
+        }
+
+        let message = format!("{}; {sentence}, so do not send a new id", self.inner.message);
+        self.with_message(message)
     }
 
     /// Returns whether the method ran in this call, whatever earlier calls with its request id did. Not part of the API.

@@ -387,7 +387,11 @@ impl Context {
         let nested = self.response_extras().nested_failures;
         let is_marked = error.status().is_none() && nested.has_rejected_error && !nested.has_executed_error;
 
-        if is_marked || error.executed() == Executed::No { self.not_executed(error) } else { error }
+        // The error of a rejected retry must not become the result either: a later retry gets the recorded response.
+        let is_rejected = error.status().is_some_and(|status| status.executed_in_call() == Executed::No);
+        self.response_extras().follows_unknown_run |= is_rejected && error.executed() != Executed::No;
+
+        if is_marked || is_rejected { self.not_executed(error) } else { error }
     }
 
     #[inline]

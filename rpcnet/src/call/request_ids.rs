@@ -78,6 +78,8 @@ struct TrackedRequest<T> {
     sent_to_other_target: bool,
     /// Whether more than one attempt was made.
     retried: bool,
+    /// The number of attempts that are running or may have run.
+    possible_runs: u32,
     /// Whether a call has returned the result of the method.
     has_response: bool,
 }
@@ -108,6 +110,7 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
             request.retried = true;
             // It is not known where an attempt went that is older than the first one recorded here.
             let is_older = first_sent_at.is_some_and(|time| time < request.first_sent_at);
+            request.possible_runs = request.possible_runs.saturating_add(1 + u32::from(is_older));
             request.sent_to_other_target |= request.first_target != target || is_older;
             request.first_sent_at =
                 first_sent_at.map_or(request.first_sent_at, |time| time.min(request.first_sent_at));
@@ -130,6 +133,7 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
             // If another client made the first attempt, its target is not known.
             sent_to_other_target: first_sent_at.is_some(),
             retried: false,
+            possible_runs: 1 + u32::from(first_sent_at.is_some()),
             has_response: false,
         };
         ids.requests.insert(id, request);
@@ -140,6 +144,14 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
     /// a record of it.
     pub fn first_target(&self, id: Uuid) -> Option<T> {
         self.ids.lock().requests.get(&id).map(|request| request.first_target)
+    }
+
+    /// Records that one of the attempts has certainly not run. Not part of the API.
+    #[doc(hidden)]
+    pub fn record_rejection(&self, id: Uuid) {
+        if let Some(request) = self.ids.lock().requests.get_mut(&id) {
+            request.possible_runs = request.possible_runs.saturating_sub(1);
+        }
     }
 
     /// Removes the id after its first attempt has certainly not run, so that the next attempt counts as the first. Keeps the id
@@ -162,7 +174,12 @@ impl<T: Send> RequestHistory for RequestIdTracker<T> {
     }
 
     fn has_response(&self, id: Uuid) -> Option<bool> {
-        self.ids.lock().requests.get(&id).map(|request| request.has_response)
+        self.ids
+            .lock()
+            .requests
+            .get(&id)
+            .filter(|request| request.possible_runs > 0)
+            .map(|request| request.has_response)
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 use uuid::Uuid;
 
 use super::{Request, Response};
-use crate::base::{Reason, Status};
+use crate::base::{Reason, Sentence, Status};
 
 /// A client's knowledge of its request ids.
 pub trait RequestHistory: Send + Sync {
@@ -67,7 +67,13 @@ impl SentCall {
         Self(id.map(|id| (id, request.options.get_first_sent_at().is_some())))
     }
 
-    /// Corrects the result of the call. `history` must have forgotten its attempts that did not run.
+    /// Replaces the mark, for a client that changes `first_sent_at` between its attempts.
+    #[must_use]
+    pub fn marked(self, is_marked: bool) -> Self {
+        Self(self.0.map(|(id, _)| (id, is_marked)))
+    }
+
+    /// Corrects the result of the call. `history` must know which of its attempts did not run.
     #[inline]
     pub fn settle(self, history: &dyn RequestHistory, result: &mut Result<Response, Status>) {
         let Some((id, is_marked)) = self.0 else { return };
@@ -79,7 +85,7 @@ impl SentCall {
             Some(false) => true,
             None => is_marked,
         };
-        if may_have_run {
+        if may_have_run || Sentence::EarlierAttempt.is_in(status) {
             *status = status.clone().after_possible_run();
         }
     }

@@ -75,6 +75,7 @@ impl InProcessChannel {
     async fn run(&self, mut request: Request, now: Instant) -> Result<Response, Status> {
         request.adapt_to(&self.dispatcher.methods, AttemptTerms::default())?;
 
+        let id = request.tracking_id();
         let identity = request.options.get_on_behalf_of().map(|caller| Identity::new(caller.name()));
         let call = LocalCall {
             head: CallHead {
@@ -87,7 +88,11 @@ impl InProcessChannel {
             runtime: Handle::current(),
             is_stopped: None,
         };
-        call.run(Arc::clone(&self.dispatcher), now).await
+        call.run(Arc::clone(&self.dispatcher), now).await.inspect_err(|status| {
+            if let (Some(id), Executed::No) = (id, status.executed()) {
+                self.request_ids.record_rejection(id);
+            }
+        })
     }
 
     /// Records an attempt of a keyed call, and returns the earlier ones.

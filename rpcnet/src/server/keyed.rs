@@ -273,18 +273,29 @@ impl RequestDispatcher {
         }
     }
 
-    /// Returns whether the request of a call has a record that this server can read now.
+    /// Returns whether the request of a call that a layer has rejected has a record, or whether that cannot be found out quickly.
     #[cfg(feature = "tower")]
-    pub(super) async fn finds_record(&self, route: &Route, context: &Context, message: &Bytes) -> bool {
+    pub(super) async fn may_have_record(&self, route: &Route, context: &Context, message: &Bytes) -> bool {
+        /// A rejection must stay quick while the store is slow.
+        const READ_TIMEOUT: Duration = Duration::from_millis(500);
+
         let (Ok(owner), Some(request_id)) = (self.gateways.record_owner(context), context.request_id())
         else {
             return false;
         };
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
 
-        let records = &self.cache.records;
-        records.has_record(records.secret().record_id(key))
-            || self.is_in_store(route, key, context, message).await.unwrap_or(false)
+        let (records, now) = (&self.cache.records, Instant::now().into_std());
+        let is_in_memory = records.has_record(records.secret().record_id(key));
+        if is_in_memory || !records.has_store() {
+            return is_in_memory;
+        }
+
+        let claim = with_call(route, key, context, message, |call| records.store_claim(now, call));
+        let time_left =
+            context.deadline().map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
+        let read = tokio::time::timeout(READ_TIMEOUT.min(time_left / 2), records.read_for_rejection(claim));
+        read.await != Ok(Some(RecordState::Missing))
     }
 
     /// Returns true also if the store cannot be read, so that the claim reports the error.
@@ -295,25 +306,15 @@ impl RequestDispatcher {
         context: &Context,
         message: &Bytes,
     ) -> bool {
-        self.is_in_store(route, key, context, message).await.unwrap_or(true)
-    }
-
-    async fn is_in_store(
-        &self,
-        route: &Route,
-        key: RequestKey<'_>,
-        context: &Context,
-        message: &Bytes,
-    ) -> Result<bool, Status> {
         let records = &self.cache.records;
         if !records.has_store() {
-            return Ok(false);
+            return false;
         }
 
         let claim = with_call(route, key, context, message, |call| {
             records.store_claim(Instant::now().into_std(), call)
         });
-        Ok(records.read_record(&claim).await? != RecordState::Missing)
+        !matches!(records.read_record(&claim).await, Ok(RecordState::Missing))
     }
 
     /// Looks up the record of a request, and claims its id if it has none.
@@ -444,7 +445,7 @@ async fn execute(
     let result = Steps::apply(&execution.request.context, result).await;
     if execution.request.context.response_extras().is_not_executed {
         lease.mark_not_executed();
-        execution.request.context.response_extras().follows_unknown_run = lease.is_rerun;
+        execution.request.context.response_extras().follows_unknown_run |= lease.is_rerun;
     }
     drop(execution);
 

@@ -135,3 +135,50 @@ async fn a_rerun_that_changes_nothing_leaves_the_outcome_unknown_for_http() {
     assert_contains(refund().await, &["Panicked"]);
     assert_contains(refund().await, &[r#""reason":"MethodError","executed":"unknown""#]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_id_whose_overlapping_calls_were_all_rejected_has_not_run() {
+    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let worker = bank.start(cluster.app("bank")).await;
+    let app = cluster.app("caller").connect().await.unwrap();
+    let channel = Channel::builder(worker.rpc_addr())
+        .transport(cluster.network().host(app.ip()))
+        .connect()
+        .await
+        .unwrap();
+    CardsClient::new(app.client()).charge(id(0), 0).await.unwrap();
+    bank.is_over_quota.store(true, Relaxed);
+
+    // So slow that a cluster client does not wait for the first call.
+    cluster.network().set_latency(SECOND);
+    for client in [AnyChannel::new(channel), AnyChannel::new(app.client())].map(CardsClient::new) {
+        let _ = tokio::join!(client.charge(id(1), 0), client.charge(id(1), 0));
+        assert_eq!(failure(client.charge(id(1), 0).await), (Reason::QuotaExceeded, Executed::No));
+    }
+}
+
+#[rpc_trait]
+trait Checkout {
+    async fn order(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<String>;
+}
+
+impl Checkout for CardsClient<ResilientClient> {
+    async fn order(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<String> {
+        Ok(self.charge(request_id, 0).await.map_err(|error| ctx.not_executed_if_rejected(error))?)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rejected_retry_of_a_nested_call_is_not_recorded() {
+    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    bank.start(cluster.app("bank")).await;
+    let cards = caller(&cluster, "shop").await;
+    cards.charge(id(1), 0).await.unwrap();
+
+    let checkout = CheckoutClient::in_process(cards);
+    for is_over_quota in [true, false] {
+        bank.is_over_quota.store(is_over_quota, Relaxed);
+        assert_eq!(checkout.order(id(1)).await.is_err(), is_over_quota);
+    }
+    assert_eq!(bank.charge_count(), 1);
+}

@@ -32,12 +32,6 @@ async fn records_survive_their_worker_and_an_outage_of_the_store() {
     let (unaware, started_at) = (caller(&cluster, "second").await, Instant::now());
     unaware.charge(id(1), 0).await.unwrap();
     assert_eq!((bank.charge_count(), store.record_count(), started_at.elapsed().as_secs()), (1, 1, 2));
-
-    bank.is_over_quota.store(true, Relaxed);
-    assert_eq!(
-        failure(caller(&cluster, "third").await.charge(id(1), 0).await),
-        (Reason::QuotaExceeded, Executed::Unknown)
-    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,4 +51,41 @@ async fn a_worker_that_is_paused_killed_or_cut_off_loses_its_claim() {
         let repeat = CardsClient::new(other.in_process().unwrap()).charge(id(1), 8).await;
         assert_eq!(failure(repeat), (Reason::OutcomeUnknown, Executed::Unknown));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quota_reads_the_store_but_does_not_wait_for_a_slow_one() {
+    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    bank.start(cluster.app("bank").store(&cluster.store())).await;
+    caller(&cluster, "first").await.charge(id(1), 0).await.unwrap();
+    bank.is_over_quota.store(true, Relaxed);
+
+    let unaware = caller(&cluster, "second").await;
+    assert_eq!(failure(unaware.charge(id(1), 0).await), (Reason::QuotaExceeded, Executed::Unknown));
+    assert_eq!(failure(unaware.charge(id(2), 0).await), (Reason::QuotaExceeded, Executed::No));
+
+    cluster.store().set_latency(60 * SECOND);
+    let started_at = Instant::now();
+    assert_eq!(failure(unaware.charge(id(3), 0).await), (Reason::QuotaExceeded, Executed::Unknown));
+    assert!(started_at.elapsed() < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_that_a_layer_sheds_gets_its_response_from_another_worker() {
+    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let shed = AuthorizeLayer::new(|request| match request.descriptor() {
+        Some(_) => Err(Status::new(Reason::Overloaded, Executed::No, "too many calls")),
+        None => Ok(()),
+    });
+    let wire = |settings: AppBuilder| {
+        Box::pin(bank.clone().wire(settings.with_server(|server| server.layer_once(shed))))
+    };
+    cluster.app("shedding").store(&cluster.store()).start(wire).await.unwrap();
+    bank.start(cluster.app("healthy").store(&cluster.store())).await;
+    cluster.converged().await;
+
+    for number in 0..10 {
+        caller(&cluster, &format!("shop-{number}")).await.charge(id(1), 0).await.unwrap();
+    }
+    assert_eq!(bank.charge_count(), 1);
 }

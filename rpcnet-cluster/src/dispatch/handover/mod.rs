@@ -85,7 +85,10 @@ impl<'a> HandoverRun<'a> {
                 TurnEnd::Found(worker) => {
                     tracing::debug!(call = %Printable(&self.call.request.name), %worker, "request id stays with its record");
                     // The turn is not complete, so it must not permit a run.
-                    return Ok(Release::to_record(worker, turn_after(turn)));
+                    return Ok(Release {
+                        has_found_record: true,
+                        ..Release::to_record(worker, turn_after(turn))
+                    });
                 }
                 TurnEnd::Stays(worker) if staying.insert(worker.instance()) => {
                     (target, turn) = (worker, turn_after(turn));

@@ -93,6 +93,10 @@ pub(super) fn record_response(
 /// Records whether a keyed call may have run after a failed attempt.
 pub(super) fn record_keyed_failure(call: &mut Call<'_>, attempt: &Attempt, executed: Executed) {
     let Some(id) = call.request.tracking_id() else { return };
+    if executed == Executed::No {
+        call.shared.request_ids.record_rejection(id);
+    }
+
     let first_sent_at = match attempt.prior {
         None if executed == Executed::No => return call.shared.request_ids.forget(id),
         None => attempt.started_at,

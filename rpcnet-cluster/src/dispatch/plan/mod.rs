@@ -81,10 +81,13 @@ impl<'a> Plan<'a> {
             wait_for_ready: call.policy.ready_timeout,
             backoff: call.shared.methods.settings.backoff,
         };
+
+        let mut log = AttemptLog::new(call.started_at, is_reported);
+        log.has_foreign_attempt = call.request.options.get_first_sent_at().is_some();
         Self {
             schedule: RetrySchedule::new(call.started_at, call.deadline, call.request.idempotency, policy),
             room: RoomSearch::default(),
-            log: AttemptLog::new(call.started_at, is_reported),
+            log,
             last_failure: None,
             not_executed_error: None,
             handover: None,
@@ -241,6 +244,7 @@ impl<'a> Plan<'a> {
             }
             None => {}
         }
+        self.log.has_foreign_attempt |= release.has_found_record;
         self.log.has_new_note = false;
         self.past_turns.last = release.turn;
         self.past_turns.asked.extend(&release.asked);

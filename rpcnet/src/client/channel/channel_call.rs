@@ -44,8 +44,8 @@ struct ChannelCall<'a> {
     request: &'a mut Request,
     terms: AttemptTerms,
     deadline: Option<Instant>,
-    /// Whether this is the first attempt with its request id.
-    is_first_attempt: bool,
+    /// Whether this is the first attempt with its request id. `None` if the channel has not recorded it.
+    is_first_attempt: Option<bool>,
     /// Whether the connection of the last attempt was opened in another runtime.
     is_in_other_runtime: bool,
     /// The client's stream after it was passed to a connection.
@@ -68,9 +68,9 @@ enum KeyedConnectionUse {
 impl CallInvoker for Channel {
     #[inline]
     fn invoke(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
-        self.send(request, AttemptTerms::default(), |outcome, request, mut timer, origin| {
+        self.send(request, AttemptTerms::default(), |outcome, call, mut timer, origin| {
             let mut result = outcome.map(|reply| reply.response).or_else(Failure::into_result);
-            SentCall::of(request).settle(&*self.inner.request_ids, &mut result);
+            SentCall::of(call.request).settle(&*call.channel.inner.request_ids, &mut result);
             timer.finish(result.as_ref());
             origin.explain_result(result)
         })
@@ -124,7 +124,7 @@ impl Channel {
         &self,
         mut request: impl BorrowMut<Request> + Send,
         terms: AttemptTerms,
-        finish: impl FnOnce(Result<Reply, Failure>, &Request, CallTimer, DeadlineOrigin) -> T + Send,
+        finish: impl FnOnce(Result<Reply, Failure>, &ChannelCall<'_>, CallTimer, DeadlineOrigin) -> T + Send,
     ) -> impl Future<Output = T> + Send {
         async move {
             let request: &mut Request = request.borrow_mut();
@@ -137,7 +137,7 @@ impl Channel {
                 request,
                 terms,
                 deadline: deadline.map(Instant::from_std),
-                is_first_attempt: false,
+                is_first_attempt: None,
                 is_in_other_runtime: false,
                 body: ReplayableBody::default(),
                 retry_count: 0,
@@ -181,7 +181,7 @@ impl Channel {
                 FailureKind::Note(_) if terms.handover.is_some_and(|handover| handover.is_query()) => failure,
                 kind => Failure { kind, status: call.handle_failure(now, failure.status) },
             };
-            finish(result.map_err(explain), call.request, timer, origin)
+            finish(result.map_err(explain), &call, timer, origin)
         }
     }
 }
@@ -479,7 +479,7 @@ impl ChannelCall<'_> {
             records,
             None,
         );
-        self.is_first_attempt = own.is_none();
+        self.is_first_attempt = Some(own.is_none());
         // It is not known where another client has sent the call. A client of one address assumes that it was the same server.
         let declared = self.request.options.get_first_sent_at();
         let declared =
@@ -498,9 +498,13 @@ impl ChannelCall<'_> {
     /// Records that the attempt certainly did not run.
     fn forget_attempt(&mut self) {
         if let Some(id) = self.request.tracking_id()
-            && std::mem::take(&mut self.is_first_attempt)
+            && let Some(is_first) = self.is_first_attempt.take()
         {
-            self.channel.inner.request_ids.forget(id);
+            let request_ids = &self.channel.inner.request_ids;
+            request_ids.record_rejection(id);
+            if is_first {
+                request_ids.forget(id);
+            }
         }
     }
 }

@@ -35,6 +35,10 @@ use crate::{
 /// The maximum time before its deadline at which a call stops waiting for a lease. The error must reach the client in time.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(250);
 
+/// The number of concurrent reads for rejected calls. A caller beyond its quota must leave most connections of a store to the others.
+#[cfg(feature = "tower")]
+const REJECTION_READS_MAX: usize = 2;
+
 /// Whether other nodes of a cluster send calls to this process.
 static IS_CLUSTER_WORKER: AtomicBool = AtomicBool::new(false);
 
@@ -60,6 +64,8 @@ pub(crate) struct Records {
     pub(crate) started_at: Instant,
     has_warned: AtomicBool,
     forecast: Mutex<RoomForecast>,
+    #[cfg(feature = "tower")]
+    rejection_reads: Arc<tokio::sync::Semaphore>,
 }
 
 #[derive(Debug)]
@@ -94,6 +100,8 @@ impl Records {
             limits,
             started_at: now,
             forecast: Mutex::default(),
+            #[cfg(feature = "tower")]
+            rejection_reads: Arc::new(tokio::sync::Semaphore::new(REJECTION_READS_MAX)),
             has_warned: AtomicBool::new(false),
         })
     }
@@ -278,6 +286,20 @@ impl Records {
     pub(crate) async fn read_record(&self, claim: &Claim) -> Result<RecordState, Status> {
         let Some(store) = &self.store else { return Ok(RecordState::Missing) };
         store.read(claim).await.map_err(|error| self.handle_side_error(&error))
+    }
+
+    /// Reads the record of a rejected call. Returns `None` after an error.
+    #[cfg(feature = "tower")]
+    pub(crate) async fn read_for_rejection(self: &Arc<Self>, claim: Claim) -> Option<RecordState> {
+        let permit = Arc::clone(&self.rejection_reads).acquire_owned().await.ok()?;
+        let records = Arc::clone(self);
+
+        // In a task, because the default of `RecordStore::read` must release its claim even if the call gives up.
+        let read = tokio::spawn(async move {
+            let _permit = permit;
+            records.read_record(&claim).await.ok()
+        });
+        read.await.ok()?
     }
 
     fn handle_side_error(&self, error: &StoreError) -> Status {

@@ -1,4 +1,4 @@
-//! Corrects the error of a layer that rejects the repeat of a request that has run. Its client can be another one than that of the
+//! Reports an earlier run in the error of a layer that rejects a repeat. Its client can be another one than that of the
 //! first call, and then has no other way to find out.
 
 use std::sync::Arc;
@@ -34,6 +34,6 @@ pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status>
         context.set_identity(identity);
     }
 
-    let has_record = Box::pin(dispatcher.finds_record(&route, &context, &message)).await;
-    Err(if has_record { rejection.after_possible_run() } else { rejection })
+    let may_have_run = Box::pin(dispatcher.may_have_record(&route, &context, &message)).await;
+    Err(if may_have_run { rejection.with_earlier_attempt() } else { rejection })
 }

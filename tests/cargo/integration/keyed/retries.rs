@@ -63,7 +63,7 @@ async fn other_arguments_are_rejected_while_the_first_call_runs() {
     });
     wait_for_delivery().await;
     let error = bench.charge(ID, "bob".into(), 500).await.unwrap_err();
-    assert_eq!((error.reason(), error.executed()), (Some(Reason::RequestIdReused), Executed::No));
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::RequestIdReused), Executed::Unknown));
     assert_eq!(first.await.unwrap().unwrap(), 500);
     assert_eq!(test_server.handler.started_calls(), 1);
 }

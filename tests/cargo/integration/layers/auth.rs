@@ -55,9 +55,10 @@ async fn accepts_only_valid_tokens_and_never_prints_a_token() {
 async fn does_not_replay_a_response_to_an_unauthenticated_client() {
     let test_server = start_server_with_auth().await;
     let channel = test_server.channel().await;
-    let owner = BenchClient::new(channel.clone().layer(BearerLayer::new("hunter2").unwrap()));
+    let owner = BenchClient::new(channel.layer(BearerLayer::new("hunter2").unwrap()));
     assert_eq!(owner.charge(ID, "customer-7".into(), 500).await.unwrap(), 500);
-    let error = BenchClient::new(channel).charge(ID, "customer-7".into(), 500).await.unwrap_err();
+    let error =
+        BenchClient::new(test_server.channel().await).charge(ID, "customer-7".into(), 500).await.unwrap_err();
     assert_eq!((error.reason(), error.executed()), (Some(Reason::Unauthenticated), Executed::No));
     assert_eq!(
         owner.charge(ID, "customer-7".into(), 500).await.unwrap(),

@@ -184,8 +184,8 @@ impl FailedAttempts {
             return Some(SettledOutcome::Wrong(reason));
         }
 
-        // The handlers mark each of their own errors as not executed.
-        if error.status().is_some_and(|status| status.executed() != Executed::No) {
+        // The handlers mark each of their own errors as not executed, and a quota reports a doubt while its store is away.
+        if error.status().is_some_and(|status| status.executed_in_call() != Executed::No) {
             self.executed = Executed::Unknown;
         }
         let is_over = self.started_at.elapsed() >= SETTLE_TIMEOUT;
