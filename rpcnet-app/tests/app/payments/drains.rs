@@ -12,7 +12,7 @@ fn replaying(app: TestAppBuilder, drain_seconds: u32) -> TestAppBuilder {
 
 #[tokio::test(start_paused = true)]
 async fn a_rolling_deployment_runs_no_redelivered_message_twice() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let mut old = Vec::new();
     for number in 0..3 {
         old.push(bank.start(replaying(cluster.app(&format!("old-{number}")), 60)).await);
@@ -42,7 +42,7 @@ async fn a_rolling_deployment_runs_no_redelivered_message_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_caller_gets_a_replay_late_in_the_default_window() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let old = bank.start(replaying(cluster.app("old"), 320).var("RPCNET_STORE", "memory")).await;
     caller(&cluster, "first").await.charge(id(1), 0).await.unwrap();
 
@@ -57,7 +57,7 @@ async fn a_new_caller_gets_a_replay_late_in_the_default_window() {
 #[tokio::test(start_paused = true)]
 async fn the_drain_ends_with_the_last_record_or_with_its_time() {
     for (calls, drain_seconds, expected) in [(0, 60, 2..5), (1, 60, 29..31), (1, 20, 21..23)] {
-        let (warnings, cluster) = (Warnings::capture(), TestCluster::new(1));
+        let (warnings, cluster) = (Warnings::capture(), new_cluster());
         let worker = Bank::default().start(replaying(cluster.app("bank"), drain_seconds)).await;
         for number in 0..calls {
             caller(&cluster, "shop").await.charge(id(number), 0).await.unwrap();

@@ -22,7 +22,7 @@ use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
 use tower::Service as _;
 
-use crate::support::{Warnings, assert_contains};
+use crate::support::{Warnings, assert_contains, discard_other_logs};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -83,6 +83,11 @@ impl Bank {
     fn charge_count(&self) -> usize {
         self.charges.lock().len()
     }
+}
+
+fn new_cluster() -> TestCluster {
+    discard_other_logs();
+    TestCluster::new(1)
 }
 
 fn id(number: u32) -> Uuid {

@@ -13,7 +13,7 @@ fn marked() -> CallOptions {
 
 #[tokio::test(start_paused = true)]
 async fn a_quota_does_not_hide_a_charge_that_has_timed_out() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     bank.start(cluster.app("bank")).await;
     let first = caller(&cluster, "first").await;
     let restarted = caller(&cluster, "restarted").await.with(marked());
@@ -35,7 +35,7 @@ async fn a_quota_does_not_hide_a_charge_that_has_timed_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quota_before_the_queue_finds_the_record_of_the_identity_that_a_layer_has_set() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let quota = bank.quota();
     let authenticate = AuthorizeLayer::new(|request| {
         request.set_identity(Identity::new("ann"));
@@ -56,7 +56,7 @@ async fn a_quota_before_the_queue_finds_the_record_of_the_identity_that_a_layer_
 
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_client_remembers_an_attempt_that_may_have_run() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let worker = bank.start(cluster.app("bank")).await;
     let app = cluster.app("caller").connect().await.unwrap();
     let channels = [
@@ -99,7 +99,7 @@ async fn each_kind_of_client_remembers_an_attempt_that_may_have_run() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_http_retry_keeps_its_status_and_has_an_unknown_outcome() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let worker = bank.start(cluster.app("bank")).await;
 
     for port in [&worker, &gateway(&cluster).await] {
@@ -129,7 +129,7 @@ async fn a_rejected_http_retry_keeps_its_status_and_has_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rerun_that_changes_nothing_leaves_the_outcome_unknown_for_http() {
-    let worker = Bank::default().start(TestCluster::new(1).app("bank")).await;
+    let worker = Bank::default().start(new_cluster().app("bank")).await;
     let refund = || send(&worker, Request::post("/api/Cards/refund").header("idempotency-key", "1"), "{}");
 
     assert_contains(refund().await, &["Panicked"]);
@@ -138,7 +138,7 @@ async fn a_rerun_that_changes_nothing_leaves_the_outcome_unknown_for_http() {
 
 #[tokio::test(start_paused = true)]
 async fn an_id_whose_overlapping_calls_were_all_rejected_has_not_run() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let worker = bank.start(cluster.app("bank")).await;
     let app = cluster.app("caller").connect().await.unwrap();
     let channel = Channel::builder(worker.rpc_addr())
@@ -170,7 +170,7 @@ impl Checkout for CardsClient<ResilientClient> {
 
 #[tokio::test(start_paused = true)]
 async fn the_rejected_retry_of_a_nested_call_is_not_recorded() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     bank.start(cluster.app("bank")).await;
     let cards = caller(&cluster, "shop").await;
     cards.charge(id(1), 0).await.unwrap();

@@ -9,7 +9,7 @@ async fn metrics(app: &TestApp) -> String {
 #[tokio::test(start_paused = true)]
 async fn one_caller_keeps_its_records_and_responses_for_the_window() {
     for store in ["memory?bytes_max=671088", "memory?entries_max=1000"] {
-        let (warnings, cluster, bank) = (Warnings::capture(), TestCluster::new(1), Bank::default());
+        let (warnings, cluster, bank) = (Warnings::capture(), new_cluster(), Bank::default());
         bank.start(cluster.app("bank").var("RPCNET_STORE", store)).await;
         let client = caller(&cluster, "shop").await;
 
@@ -25,7 +25,7 @@ async fn one_caller_keeps_its_records_and_responses_for_the_window() {
 
 #[tokio::test(start_paused = true)]
 async fn a_warning_precedes_the_first_discard_and_the_metrics_show_it() {
-    let (warnings, cluster, bank) = (Warnings::capture(), TestCluster::new(1), Bank::default());
+    let (warnings, cluster, bank) = (Warnings::capture(), new_cluster(), Bank::default());
     let worker = bank.start(cluster.app("bank").var("RPCNET_STORE", "memory?bytes_max=201000")).await;
     let client = caller(&cluster, "shop").await;
 
@@ -51,7 +51,7 @@ async fn a_warning_precedes_the_first_discard_and_the_metrics_show_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_table_blocks_no_replay() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     bank.start(cluster.app("bank").var("RPCNET_STORE", "memory?entries_max=20&caller_percent=100")).await;
     let client = caller(&cluster, "shop").await.with(CallOptions::new().timeout(SECOND));
 
@@ -66,7 +66,7 @@ async fn a_full_table_blocks_no_replay() {
 
 #[tokio::test(start_paused = true)]
 async fn a_gateway_waits_only_for_room_that_comes_before_the_deadline() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     bank.start(cluster.app("bank").var("RPCNET_STORE", "memory?entries_max=4&caller_percent=25")).await;
     let gateway = gateway(&cluster).await;
     assert_contains(charge_with_http(&gateway, "first", false).await, &["200 OK"]);
@@ -84,7 +84,7 @@ async fn a_gateway_waits_only_for_room_that_comes_before_the_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn why_names_the_limit_that_discards_responses() {
-    let cluster = TestCluster::new(1);
+    let cluster = new_cluster();
     Bank::default().start(cluster.app("bank").var("RPCNET_STORE", "memory?bytes_max=201000")).await;
     let client = cluster.app("shop").connect().await.unwrap().client();
 

@@ -14,7 +14,7 @@ async fn the_test_store_conforms() {
 
 #[tokio::test(start_paused = true)]
 async fn records_survive_their_worker_and_an_outage_of_the_store() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let store = cluster.store();
     let old = bank.start(cluster.app("old").store(&store).var("RPCNET_REPLAY_UNTIL_EXPIRY", true)).await;
     let client = caller(&cluster, "first").await;
@@ -40,7 +40,7 @@ async fn a_worker_that_is_paused_killed_or_cut_off_loses_its_claim() {
         [|_, app| app.pause(), |_, app| app.kill(), |cluster, app| cluster.network().cut_off(app.ip())];
 
     for fault in faults {
-        let (cluster, bank) = (TestCluster::new(1), Bank::default());
+        let (cluster, bank) = (new_cluster(), Bank::default());
         let worker = bank.start(cluster.app("bank").store(&cluster.store())).await;
         let client = caller(&cluster, "shop").await;
         tokio::spawn(async move { client.charge(id(1), 8).await });
@@ -55,7 +55,7 @@ async fn a_worker_that_is_paused_killed_or_cut_off_loses_its_claim() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quota_reads_the_store_but_does_not_wait_for_a_slow_one() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     bank.start(cluster.app("bank").store(&cluster.store())).await;
     caller(&cluster, "first").await.charge(id(1), 0).await.unwrap();
     bank.is_over_quota.store(true, Relaxed);
@@ -72,7 +72,7 @@ async fn a_quota_reads_the_store_but_does_not_wait_for_a_slow_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeat_that_a_layer_sheds_gets_its_response_from_another_worker() {
-    let (cluster, bank) = (TestCluster::new(1), Bank::default());
+    let (cluster, bank) = (new_cluster(), Bank::default());
     let shed = AuthorizeLayer::new(|request| match request.descriptor() {
         Some(_) => Err(Status::new(Reason::Overloaded, Executed::No, "too many calls")),
         None => Ok(()),
