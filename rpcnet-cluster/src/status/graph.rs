@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
-    diagnosis::{ejected, failing_method, full_store_problem, list_names, long_queue},
+    diagnosis::{ejected, failing_method, list_names, long_queue, store_problem},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -175,7 +175,7 @@ impl<'a> CallGraph<'a> {
                 .any(|cause| cause.method == ejection.method && cause.workers.contains(&ejection.workers[0]))
         });
         causes.extend(ejections);
-        causes.extend(names.iter().find_map(|name| self.0[*name].full_store(name)));
+        causes.extend(names.iter().find_map(|name| self.0[*name].store_warning(name)));
 
         CallTree {
             methods: rows
@@ -291,15 +291,20 @@ impl Method<'_> {
         })
     }
 
-    /// Returns a warning, because a discarded response fails only a later retry.
-    fn full_store(&self, name: &str) -> Option<Cause> {
-        let full =
-            self.served.iter().filter_map(|(worker, status, _)| Some((worker, status.full_store.as_ref()?)));
-        let problem = full_store_problem(full.clone().next()?.1);
+    /// Returns a warning, because the measured calls can look healthy: a discarded response fails only a later retry.
+    fn store_warning(&self, name: &str) -> Option<Cause> {
+        let found =
+            self.served.iter().filter_map(|(worker, status, _)| Some((*worker, store_problem(status)?)));
+        let (_, problem) = found.clone().next()?;
+
+        let workers = found
+            .filter(|(_, other)| other.kind == problem.kind)
+            .map(|(worker, _)| worker.to_owned())
+            .collect();
         Some(Cause {
             method: name.to_owned(),
-            workers: full.map(|(worker, _)| (*worker).to_owned()).collect(),
-            problem,
+            workers,
+            problem: Problem { severity: Severity::Warning, ..problem },
         })
     }
 

@@ -160,6 +160,16 @@ fn a_status_can_lack_the_queues_and_have_unknown_fields() {
 }
 
 #[test]
+fn a_worker_that_is_shutting_down_needs_no_open_port() {
+    let mut worker = member(1, "bank", MemberState::Alive);
+    worker.tags =
+        [DRAINING_TAG, crate::base::LEAVING_TAG].map(|tag| (tag.to_owned(), "yes".to_owned())).into();
+
+    let probe = Some(Probe::ConnectFailed { error: "closed during the handshake".to_owned(), port: None });
+    assert_eq!(kinds(&Evidence { member: Some(worker), probe, ..Evidence::default() }), ["draining"]);
+}
+
+#[test]
 fn a_full_store_is_a_problem() {
     let full = super::FullStore {
         setting: "bytes_max".into(),

@@ -27,6 +27,9 @@ async fn records_survive_their_worker_and_an_outage_of_the_store() {
     assert_eq!(failure(client.charge(id(1), 0).await), (Reason::StoreUnavailable, Executed::Unknown));
     assert_eq!(failure(client.charge(id(2), 0).await), (Reason::StoreUnavailable, Executed::No));
 
+    let operator = cluster.app("operator").connect().await.unwrap().client();
+    assert_contains(operator.why("Cards").await, &["cannot use its store"]);
+
     store.start();
     store.set_latency(2 * SECOND);
     let (unaware, started_at) = (caller(&cluster, "second").await, Instant::now());

@@ -208,7 +208,7 @@ impl Call<'_> {
 
     fn print_failure(self, status: &Status, request_id: Option<Uuid>) -> Ending {
         let (ending, executed, consequence) = match (status.executed(), request_id) {
-            (Executed::No, _) => (Ending::NotExecuted, Some(false), self.advice(status)),
+            (Executed::No, _) => (Ending::NotExecuted, Some(false), self.advice(status, request_id)),
             (Executed::Yes, _) => (Ending::MayHaveRun, Some(true), "The method has run.".to_owned()),
             (_, Some(id)) => (
                 Ending::MayHaveRun,
@@ -225,13 +225,14 @@ impl Call<'_> {
         ending
     }
 
-    fn advice(self, status: &Status) -> String {
+    fn advice(self, status: &Status, request_id: Option<Uuid>) -> String {
         match status.reason() {
             Reason::UndecodableArguments | Reason::IncompatibleMethod if self.invocation.method.is_none() => {
                 "No worker provides its schema: pass --request-id for a keyed method, and --schema FILE for one with streams.".to_owned()
             }
             Reason::UndecodableArguments => format!("`rpcnet describe {}` prints an example.\nFor a body of /api, pass --api.", self.invocation.name),
             Reason::PermissionDenied => "The method has not run. Check that --security is the file of a client that may call it.".to_owned(),
+            _ if request_id.is_some() => "The method has not run in this call. An earlier call with the same request id can have run.".to_owned(),
             _ => "The method has not run.".to_owned(),
         }
     }

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 pub use self::server::long_queue;
-pub(super) use self::server::{failing_method, full_store_problem};
+pub(super) use self::server::{failing_method, store_problem};
 use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
 use crate::{
-    base::{DRAINING_TAG, NOT_READY_TAG},
+    base::{DRAINING_TAG, LEAVING_TAG, NOT_READY_TAG},
     health::EjectedMethod,
 };
 
@@ -113,7 +113,9 @@ pub fn diagnose(evidence: &Evidence) -> Vec<Problem> {
         return vec![failed()];
     }
 
-    problems.extend(connection::problem(evidence));
+    // A worker that is shutting down accepts only connections for repeats of keyed calls.
+    let is_leaving = evidence.member.as_ref().is_some_and(|member| member.tags.contains_key(LEAVING_TAG));
+    problems.extend(connection::problem(evidence).filter(|_| !is_leaving));
     problems.extend(server::problems(evidence));
     problems.extend(ejection_problems(evidence));
 
@@ -151,6 +153,11 @@ fn state_problem(member: &Member) -> Option<Problem> {
             "starting",
             "is starting, and gets no calls yet",
             "if this lasts, check what its program waits for before `App::run`",
+        ),
+        "draining" if member.tags.contains_key(LEAVING_TAG) => Problem::warning(
+            "draining",
+            "is draining, and gets no new calls",
+            "wait for its shutdown; with `RPCNET_REPLAY_UNTIL_EXPIRY`, that lasts until its records have expired",
         ),
         "draining" => Problem::warning(
             "draining",

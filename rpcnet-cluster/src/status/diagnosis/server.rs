@@ -53,14 +53,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
             problems.extend(server.queues.keys().filter_map(|method| long_queue(method, server)));
         }
         problems.extend(access_problems(server, evidence));
-        problems.extend(server.is_store_failing.then(|| {
-            Problem::error(
-                "store",
-                "cannot use its store, so its keyed calls fail",
-                "read the error of the store in its log",
-            )
-        }));
-        problems.extend(server.full_store.as_ref().map(full_store_problem));
+        problems.extend(store_problem(server));
         problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
     }
     problems
@@ -84,14 +77,21 @@ impl Evidence {
     }
 }
 
-pub(in crate::status) fn full_store_problem(
-    FullStore { setting, fill, oldest_response_seconds, window_seconds }: &FullStore,
-) -> Problem {
+pub(in crate::status) fn store_problem(server: &ServerStatus) -> Option<Problem> {
+    if server.is_store_failing {
+        return Some(Problem::error(
+            "store",
+            "cannot use its store, so its keyed calls fail",
+            "read the error of the store in its log",
+        ));
+    }
+
+    let FullStore { setting, fill, oldest_response_seconds, window_seconds } = server.full_store.as_ref()?;
     let text = format!(
         "has filled {:.0} % of `{setting}` with the keyed calls of {oldest_response_seconds} s, and its window is {window_seconds} s",
         fill.min(1.0) * 100.0
     );
-    Problem::warning("full_store", text, FULL_STORE_FIX)
+    Some(Problem::warning("full_store", text, FULL_STORE_FIX))
 }
 
 fn probe_problem(evidence: &Evidence) -> Option<Problem> {

@@ -84,7 +84,7 @@ fn overloaded(limits: &CacheLimits, caller_limit_reached: bool, retry_after: Dur
             "this caller has used its {caller_percent}% of {entries_max} {RecordsFull} (limit: `CacheLimits::caller_percent`)"
         ),
         (true, false) => format!(
-            "this caller has used its share of {entries_max} {RecordsFull} (limit: `CacheLimits::entries_max`)"
+            "this caller has used its share of all {entries_max} {RecordsFull} (limit: `CacheLimits::entries_max`)"
         ),
         (false, _) => {
             format!("all {entries_max} {RecordsFull} are in use (limit: `CacheLimits::entries_max`)")
