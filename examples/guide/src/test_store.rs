@@ -36,7 +36,7 @@ async fn a_payment_runs_once_despite_an_outage_and_a_crash() -> rpcnet::Result<(
     store.stop();
     assert_eq!(bank.pay(id, 500).await.unwrap_err().reason(), Some(Reason::StoreUnavailable));
     cluster.app("new").store(&store).start(bank_app).await?;
-    sleep(Duration::from_secs(5)).await;
+    sleep(Duration::from_secs(5)).await; // the caller learns of the new worker
     old.kill();
 
     store.start();
