@@ -81,13 +81,10 @@ impl<'a> Plan<'a> {
             wait_for_ready: call.policy.ready_timeout,
             backoff: call.shared.methods.settings.backoff,
         };
-
-        let mut log = AttemptLog::new(call.started_at, is_reported);
-        log.has_foreign_attempt = call.request.options.get_first_sent_at().is_some();
         Self {
             schedule: RetrySchedule::new(call.started_at, call.deadline, call.request.idempotency, policy),
             room: RoomSearch::default(),
-            log,
+            log: AttemptLog::new(call.started_at, is_reported),
             last_failure: None,
             not_executed_error: None,
             handover: None,
@@ -132,6 +129,9 @@ impl<'a> Plan<'a> {
 
     /// Returns false if the call is throttled.
     pub(super) fn admit(&mut self, now: Instant) -> bool {
+        // A failed attempt sets this option too.
+        self.log.has_foreign_attempt = self.call.request.options.get_first_sent_at().is_some();
+
         let admitted = accounting::admit(now, &self.route());
         (self.burst_length, self.room.waits) = admitted.unwrap_or_default();
         admitted.is_some()
