@@ -57,16 +57,17 @@ impl RedisConnection {
         self.discovery.update_reports(time).await;
     }
 
-    /// Runs a script, and waits for the replicas. After an error, repeats this once on a new connection.
+    /// Runs a script, and waits for the replicas if it `writes`. After an error, repeats this once on a new connection.
     ///
     /// Sets `may_have_run` if Redis can have executed the script in an attempt that has failed.
     pub(super) async fn invoke(
         &self,
         script: &ScriptInvocation<'_>,
+        writes: bool,
         may_have_run: &mut bool,
     ) -> RedisResult<Vec<Value>> {
-        match self.attempt(script, may_have_run).await {
-            Err(_) => self.attempt(script, may_have_run).await,
+        match self.attempt(script, writes, may_have_run).await {
+            Err(_) => self.attempt(script, writes, may_have_run).await,
             reply => reply,
         }
     }
@@ -74,6 +75,7 @@ impl RedisConnection {
     async fn attempt(
         &self,
         script: &ScriptInvocation<'_>,
+        writes: bool,
         may_have_run: &mut bool,
     ) -> RedisResult<Vec<Value>> {
         let generation = self.current();
@@ -89,6 +91,10 @@ impl RedisConnection {
             *may_have_run |= error.code().is_none();
             self.replace(&generation);
         })?;
+
+        if !writes {
+            return Ok(reply);
+        }
 
         generation.waits.confirm(self.replication, &mut connection).await.inspect_err(|_| {
             *may_have_run = true;

@@ -71,9 +71,13 @@ impl RecordScript {
         const RUNS_MAX: usize = 16;
 
         let invocation = self.invocation(operation);
+        let writes = !matches!(operation.name, "read" | "read_journal");
         for _ in 0..RUNS_MAX {
-            let reply =
-                self.connection.invoke(&invocation, may_have_run).await.map_err(StoreError::unavailable)?;
+            let reply = self
+                .connection
+                .invoke(&invocation, writes, may_have_run)
+                .await
+                .map_err(StoreError::unavailable)?;
 
             match [0, 1].map(|index| reply_text(&reply, index)) {
                 [Some("out_of_memory"), Some("1")] => {}

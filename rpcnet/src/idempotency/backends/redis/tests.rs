@@ -164,6 +164,19 @@ async fn redis_passes_the_public_conformance_tests() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
+async fn a_read_waits_for_no_replica() {
+    let redis = TestRedis::start(&[]);
+    let mut store = redis.connect_store(RedisSettings::default()).await;
+    let settings = RedisSettings { replicas: 1, ..RedisSettings::default() };
+    script_of(&mut store).connection =
+        RedisConnection::new(Location::parse(&redis.url()).unwrap(), &settings);
+
+    let claim = claim_for(&cache_over(&store), &keyed_call(1, b""));
+    assert_eq!(store.read(&claim).await.unwrap(), crate::store::RecordState::Missing);
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_read_writes_nothing() {
     let redis = TestRedis::start(&[]);
     let store = redis.connect_store(RedisSettings::default()).await;
