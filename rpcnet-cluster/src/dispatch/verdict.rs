@@ -27,7 +27,7 @@ pub(crate) struct Verdict {
     /// Whether the failure counts for the pressure and the load balancing of its method.
     pub(crate) is_overload: bool,
     /// Whether that overload is a lack of room for records. The worker still replays, so the client must not throttle its calls, and
-    /// `retry_after` is no estimate but the time until a record expires.
+    /// `retry_after` is the exact time until a record expires.
     pub(crate) lacks_records: bool,
     /// The effect on the endpoint of the worker.
     pub(crate) fault: Option<Fault>,

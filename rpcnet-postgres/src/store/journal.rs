@@ -22,7 +22,7 @@ use crate::{
 /// The rows per transaction of the clean-up.
 const CLEAN_UP_BATCH: i64 = 500;
 
-/// True if the entry `j` belongs to the unfinished record `r`. A record that was removed and created again is no rerun, so the entries
+/// True if the entry `j` belongs to the unfinished record `r`. A record that was created again starts as a first run, so the entries
 /// of other executions do not belong to it. If its first run appends nothing, a rerun can find those of the same request that `clean_up`
 /// has not reached yet.
 const BELONGS: &str = "r.id = j.fingerprint AND r.fingerprint = j.value_fingerprint AND r.state <> 'responded' \
