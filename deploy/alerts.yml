@@ -127,6 +127,12 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} cannot use its {{ $labels.store }} store, and rejects keyed calls
 
+      - alert: RpcNetUnfinishedRequests
+        expr: increase(rpc_unfinished_runs_total{job=~"rpcnet.*"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} has left requests unfinished after a step; its log has their ids
+
       - alert: RpcNetStoreAlmostFull
         # An idle store keeps expired records, which new calls replace.
         expr: >

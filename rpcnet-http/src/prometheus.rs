@@ -72,6 +72,11 @@ pub(crate) async fn render(process: &Process) -> String {
         out.methods(&server.load().methods());
         out.store(server.keyed_gauge());
         out.records(server.keyed_gauge());
+        out.single(
+            "rpc_unfinished_runs_total",
+            "runs of keyed methods that have ended without a result after a step with an effect",
+            server.keyed_gauge().unfinished_runs(),
+        );
     }
     if let Some(node) = process.node.get().filter(|node| node.has_gossip()) {
         out.membership(node, &node.members().await);

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
-    diagnosis::{ejected, failing_method, list_names, long_queue, store_problem},
+    diagnosis::{ejected, failing_method, list_names, long_queue, store_problem, unfinished_requests},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -176,6 +176,7 @@ impl<'a> CallGraph<'a> {
         });
         causes.extend(ejections);
         causes.extend(names.iter().find_map(|name| self.0[*name].store_warning(name)));
+        causes.extend(names.iter().filter_map(|name| self.0[*name].unfinished_warning(name)));
 
         CallTree {
             methods: rows
@@ -305,6 +306,20 @@ impl Method<'_> {
             method: name.to_owned(),
             workers,
             problem: Problem { severity: Severity::Warning, ..problem },
+        })
+    }
+
+    /// Returns the worker with the most unfinished requests. A sum would count a request at each worker that has run it.
+    fn unfinished_warning(&self, name: &str) -> Option<Cause> {
+        let counts = self
+            .served
+            .iter()
+            .filter_map(|(worker, status, _)| Some((*status.unfinished.get(name)?, *worker)));
+        let (count, worker) = counts.max()?;
+        Some(Cause {
+            method: name.to_owned(),
+            workers: vec![worker.to_owned()],
+            problem: unfinished_requests(name, count),
         })
     }
 

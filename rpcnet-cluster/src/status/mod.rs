@@ -257,6 +257,9 @@ pub struct ServerStatus {
     /// `Some` if the records of keyed calls have almost reached a limit. `None` for releases before 0.2.4.
     #[serde(default)]
     pub full_store: Option<FullStore>,
+    /// The number of requests of each method that it has left unfinished in the last 10 min. Empty for releases before 0.2.4.
+    #[serde(default)]
+    pub unfinished: BTreeMap<String, usize>,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
 }
@@ -343,6 +346,7 @@ impl ServerStatus {
                 .store_health()
                 .is_some_and(|health| health.error.is_some()),
             full_store: server.keyed_gauge().stats().and_then(FullStore::of),
+            unfinished: server.keyed_gauge().unfinished_requests(),
             ..Self::without_server()
         }
     }

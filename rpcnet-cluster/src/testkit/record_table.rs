@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use rpcnet::{
     CacheLimits,
     store::{
-        Claim, ClaimResult, Fingerprint, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse,
+        Claim, ClaimResult, Fingerprint, JournalEntry, RecordId, RecordState, RequestOutcome, StoreError,
+        StoredResponse,
     },
 };
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ pub(super) struct RecordTable {
     pub(super) is_full: bool,
     records: BTreeMap<RecordId, Record>,
     last_fence: u64,
-    lost_at: Option<Instant>,
+    pub(super) lost_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -88,7 +89,7 @@ impl RecordTable {
 
         match self.read(claim) {
             RecordState::Missing if may_have_run && !claim.rerun_on_unknown => ClaimResult::MaybeForgotten,
-            RecordState::Missing if self.is_full => {
+            RecordState::Missing if self.is_full && !(claim.is_step && self.has_journal()) => {
                 ClaimResult::Full { retry_after: LEASE, caller_limit_reached: false }
             }
             RecordState::Missing => ClaimResult::Run { fence: self.start(claim), is_rerun: may_have_run },
@@ -107,20 +108,24 @@ impl RecordTable {
         Ok(())
     }
 
-    pub(super) fn append_to_journal(
-        &mut self,
-        id: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &[u8],
-    ) -> Result<(), StoreError> {
-        let Record { response: None, journal, .. } = self.held(id, fence)? else {
+    pub(super) fn write_journal(&mut self, entry: &JournalEntry) -> Result<(), StoreError> {
+        let Record { response: None, journal, .. } = self.held(entry.record, entry.fence)? else {
             return Err(StoreError::Fenced);
         };
-        if journal.len() == usize::from(index) {
-            journal.push(entry.to_vec());
+        match journal.get_mut(usize::from(entry.index)) {
+            Some(replaced) => replaced.clone_from(&entry.bytes),
+            None => journal.push(entry.bytes.clone()),
         }
-        Ok(())
+
+        let Some((claim, response)) = &entry.rollback_record else { return Ok(()) };
+        self.records.remove(&claim.record);
+        let fence = self.start(claim);
+        self.finish(claim.record, fence, &RequestOutcome::Responded(response.clone()))
+    }
+
+    fn has_journal(&mut self) -> bool {
+        self.remove_expired();
+        self.records.values().any(|record| !record.journal.is_empty())
     }
 
     pub(super) fn finish(

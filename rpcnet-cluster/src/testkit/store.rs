@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use rpcnet::{
     Context,
     store::{
-        Claim, ClaimResult, ClaimedRecord, RecordId, RecordState, RecordStore, RequestOutcome, StoreError,
-        StoreFuture, StoredResponse,
+        Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
+        RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
     transport::memory::MemoryHost,
 };
@@ -108,7 +108,8 @@ impl TestStore {
         self.database.lock().table.window = window;
     }
 
-    /// Sets whether the store rejects new requests for lack of room. It still replays the other ones.
+    /// Sets whether the store rejects new requests for lack of room. It still replays the other ones, and accepts steps while
+    /// it has a journal.
     pub fn set_full(&self, is_full: bool) {
         self.database.lock().table.is_full = is_full;
     }
@@ -118,7 +119,7 @@ impl TestStore {
         self.database.lock().table.lose_records();
     }
 
-    /// Returns the number of records, including those of running requests and of steps.
+    /// Returns the number of records, including those of running requests and of steps. A request with steps has two.
     pub fn record_count(&self) -> usize {
         self.database.lock().table.len()
     }
@@ -191,18 +192,8 @@ impl RecordStore for TestStore {
         self.run(|table| Ok(table.read(claim)))
     }
 
-    fn append_to_journal<'a>(
-        &'a self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &'a [u8],
-    ) -> StoreFuture<'a, bool> {
-        self.run(move |table| table.append_to_journal(record, fence, index, entry).map(|()| true))
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        self.run(move |table| Ok(table.find(record).map(|record| record.journal.clone()).unwrap_or_default()))
+    fn journals(&self) -> Option<&dyn JournalStore> {
+        Some(self)
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
@@ -223,5 +214,19 @@ impl RecordStore for TestStore {
 
     fn may_have_legacy_records(&self) -> bool {
         false
+    }
+}
+
+impl JournalStore for TestStore {
+    fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
+        self.run(|table| table.write_journal(entry))
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        self.run(move |table| Ok(table.find(record).map(|record| record.journal.clone()).unwrap_or_default()))
+    }
+
+    fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
+        self.run(|table| Ok(table.lost_at.map(|time| time.elapsed())))
     }
 }

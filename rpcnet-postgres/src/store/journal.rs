@@ -10,7 +10,7 @@
 //! | `state`, `response` | `journal`, and the entry |
 //! | `ends_at` | infinity, so that `expire` of each release keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
 
-use rpcnet::store::{RecordId, StoreError};
+use rpcnet::store::{JournalEntry, RecordId, StoreError};
 use sqlx::Row;
 
 use super::database::Database;
@@ -23,34 +23,43 @@ use crate::{
 const CLEAN_UP_BATCH: i64 = 500;
 
 /// True if the entry `j` belongs to the unfinished record `r`. A record that was created again starts as a first run, so the entries
-/// of other executions do not belong to it. If its first run appends nothing, a rerun can find those of the same request that `clean_up`
+/// of other executions do not belong to it. If its first run writes nothing, a rerun can find those of the same request that `clean_up`
 /// has not reached yet.
 const BELONGS: &str = "r.id = j.fingerprint AND r.fingerprint = j.value_fingerprint AND r.state <> 'responded' \
     AND (r.is_rerun OR r.fence = j.fence)";
 
-pub(super) async fn append(
-    database: &Database,
-    record: RecordId,
-    fence: u64,
-    index: u16,
-    entry: &[u8],
-) -> Result<(), StoreError> {
+pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(), StoreError> {
     let schema = &database.schema;
+    let JournalEntry { record, fence, index, .. } = *entry;
     let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
 
-    // The lock keeps a rerun from starting before it can read the entry. Later entries are those of a removed record.
+    let rollback_record = entry.rollback_record.as_ref().map_or_else(String::new, |(claim, response)| {
+        format!(
+            ", rollback_record AS (INSERT INTO {schema}.records \
+                 SELECT {}, {}, {}, 0, 0, clock_timestamp(), clock_timestamp() + kept_for, kept_for, false, 'responded', {} FROM held \
+                 ON CONFLICT (id) DO UPDATE \
+                 SET ends_at = excluded.ends_at, kept_for = excluded.kept_for, state = excluded.state, response = excluded.response)",
+            uuid(claim.record.to_bits()),
+            uuid(claim.fingerprint.to_bits()),
+            uuid(claim.value_fingerprint.to_bits()),
+            bytea(Some(&response.to_bytes())),
+        )
+    });
+
+    // The lock keeps a rerun from starting before it can read the entry. In a first run, other entries are those of a removed record.
     let statements = format!(
         "SET LOCAL lock_timeout = '500ms'; \
          WITH held AS (SELECT * FROM {schema}.records WHERE id = {} AND fence = {fence} AND state <> 'responded' FOR SHARE), \
          stale AS (DELETE FROM {schema}.records j USING held \
-             WHERE j.id > {id} AND j.id <= {last_id} AND j.state = 'journal' AND j.fence <> held.fence), \
+             WHERE j.id > {id} AND j.id <= {last_id} AND j.state = 'journal' AND j.fence <> held.fence \
+             AND (NOT held.is_rerun OR j.value_fingerprint <> held.fingerprint)), \
          added AS (INSERT INTO {schema}.records \
              SELECT {id}, id, fingerprint, fence, 0, 'infinity', clock_timestamp() + kept_for, kept_for, false, 'journal', {} FROM held \
              ON CONFLICT (id) DO UPDATE \
              SET value_fingerprint = excluded.value_fingerprint, fence = excluded.fence, response = excluded.response) \
-         SELECT EXISTS (SELECT FROM held)",
+         {rollback_record} SELECT EXISTS (SELECT FROM held)",
         uuid(record.to_bits()),
-        bytea(Some(entry)),
+        bytea(Some(&entry.bytes)),
     );
 
     let is_held = database.run(&statements).await?.try_get(0).map_err(DatabaseError::from)?;

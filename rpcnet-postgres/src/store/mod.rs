@@ -4,6 +4,7 @@ mod commit;
 mod database;
 mod history;
 mod journal;
+mod losses;
 mod lost_claims;
 mod records;
 mod renewals;
@@ -19,8 +20,8 @@ use rpcnet::{
     Context,
     private::StoreUrl,
     store::{
-        Claim, ClaimResult, ClaimedRecord, RecordId, RecordState, RecordStore, RequestOutcome, StoreError,
-        StoreFuture, StoredResponse,
+        Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
+        RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
 };
 use serde::Serialize;
@@ -240,20 +241,8 @@ impl RecordStore for PostgresStore {
         Box::pin(self.records.read(claim))
     }
 
-    fn append_to_journal<'a>(
-        &'a self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &'a [u8],
-    ) -> StoreFuture<'a, bool> {
-        Box::pin(async move {
-            journal::append(&self.records.database, record, fence, index, entry).await.map(|()| true)
-        })
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        Box::pin(async move { Ok(journal::read(&self.records.database, record).await?) })
+    fn journals(&self) -> Option<&dyn JournalStore> {
+        Some(self)
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
@@ -283,6 +272,22 @@ impl RecordStore for PostgresStore {
 
     fn may_have_legacy_records(&self) -> bool {
         false
+    }
+}
+
+impl JournalStore for PostgresStore {
+    fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
+        Box::pin(journal::write(&self.records.database, entry))
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        Box::pin(async move { Ok(journal::read(&self.records.database, record).await?) })
+    }
+
+    fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
+        Box::pin(async {
+            Ok(losses::time_since_loss(&self.records.database, &self.records.has_failed_over_sql()).await?)
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use rpcnet::store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, S
 use sqlx::{AssertSqlSafe, Connection, Executor, Row, postgres::PgRow};
 
 use super::{
-    PostgresSettings, database::Database, history::Timeline, journal, lost_claims::LostClaims,
+    PostgresSettings, database::Database, history::Timeline, journal, losses, lost_claims::LostClaims,
     renewals::Renewals,
 };
 use crate::{
@@ -244,7 +244,11 @@ impl Records {
         loop {
             self.lost_claims.release(&self.database, None).await?;
 
-            let row = self.database.call(&format!("expire({EXPIRY_BATCH})")).await?;
+            // A user that can track the timeline may write the table `versions`.
+            let row = match self.timeline {
+                Some(_) => losses::expire(&self.database, EXPIRY_BATCH).await?,
+                None => self.database.call(&format!("expire({EXPIRY_BATCH})")).await?,
+            };
             let has_due_entries = journal::clean_up(&self.database).await?;
             if row.try_get::<i32, _>(0)? < EXPIRY_BATCH && !has_due_entries {
                 return Ok(());
@@ -252,7 +256,7 @@ impl Records {
         }
     }
 
-    fn has_failed_over_sql(&self) -> String {
+    pub(super) fn has_failed_over_sql(&self) -> String {
         let timeline = self.timeline.as_ref();
         timeline
             .map_or_else(|| "false".to_owned(), |timeline| timeline.has_changed_sql(&self.database.schema))

@@ -2,11 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{
-    CallOptions, Reason,
-    prelude::Uuid,
-    store::{ClaimedRecord, RecordStore, conformance::check_store},
-};
+use rpcnet::{CallOptions, Reason, prelude::Uuid, store::conformance::check_store};
 use rpcnet_postgres::{PostgresStore, sqlx::Executor, test_server::TestPostgres};
 
 use crate::bank::*;
@@ -154,13 +150,12 @@ async fn a_journal_disturbs_no_open_transaction_and_is_removed_only_after_its_re
     for (row, level) in (1..).zip(ISOLATION_LEVELS) {
         let call = server.start_payment(row as u128).await;
         let transaction = server.insert(level, row).await;
-        let claimed = ClaimedRecord::from_context(&call.ctx, &server.store).unwrap();
-        assert!(server.store.append_to_journal(claimed.record, claimed.fence, 0, b"paid").await.unwrap());
+        call.ctx.record_step("pay", async |_| Ok(())).await.unwrap();
 
         end_window();
         wait_until(
             &postgres,
-            "check_at > now() AND isfinite(check_at) FROM rpcnet.records WHERE state = 'journal'",
+            "bool_and(check_at > now() AND isfinite(check_at)) FROM rpcnet.records WHERE state = 'journal'",
         )
         .await;
         assert_eq!(call.commit(&server.store, transaction, Ok(row)).await.unwrap(), row);

@@ -21,6 +21,7 @@ mod request_ids;
 mod response;
 mod retry_history;
 mod sent_requests;
+pub(crate) mod step_call;
 
 #[cfg(feature = "tower")]
 pub use self::execution_tracker::{BoxError, ResponseFuture};

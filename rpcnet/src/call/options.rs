@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Context, DeadlineOrigin, nested_outcome::StepCalls, peer::origin_of};
+use super::{Context, DeadlineOrigin, peer::origin_of, step_call::StepCall};
 use crate::{
     base::{
         Attachment, Executed, Metadata, OnBehalfOf, Priority, QueueTerms, Reason, ResumeMark, Status,
@@ -60,7 +60,7 @@ struct ExtraOptions {
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
     route_key: Option<u64>,
-    step: Option<Arc<StepCalls>>,
+    step: Option<Arc<StepCall>>,
     /// The large `Bytes` of the arguments. A new field in `Request` would break the programs that construct one.
     attachments: Option<Arc<[Attachment]>>,
 }
@@ -190,12 +190,12 @@ impl CallOptions {
     }
 
     #[inline]
-    pub(crate) fn step(&self) -> Option<&Arc<StepCalls>> {
+    pub(crate) fn step(&self) -> Option<&Arc<StepCall>> {
         self.extra.as_ref()?.step.as_ref()
     }
 
-    pub(super) fn set_step(&mut self, calls: Arc<StepCalls>) {
-        self.extra_mut().step = Some(calls);
+    pub(crate) fn set_step(&mut self, call: Arc<StepCall>) {
+        self.extra_mut().step = Some(call);
     }
 
     /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call

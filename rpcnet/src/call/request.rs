@@ -240,7 +240,7 @@ impl Request {
     /// Returns the outer caller if this is the keyed call of a step.
     #[inline]
     fn step_of(&self) -> Option<&OnBehalfOf> {
-        self.request_id.and(self.options.step()).map(|step| &step.terms.caller)
+        self.request_id.and(self.options.step()).map(|step| &step.caller)
     }
 
     /// Returns an error unless the server checks the mark of a continuation. It could otherwise send the stream from its start.
@@ -450,13 +450,16 @@ impl fmt::Display for MethodName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::nested_outcome::{StepCalls, StepTerms};
+    use crate::call::step_call::StepCall;
 
     #[test]
     fn only_the_reads_of_a_step_are_sent_to_an_earlier_release() {
         let id = Uuid::from_u128(7);
-        let step =
-            StepCalls::new(StepTerms { request_id: id, caller: OnBehalfOf::new("web"), first_sent_at: None });
+        let step = StepCall {
+            caller: OnBehalfOf::new("web"),
+            rejected_at: None,
+            attempts: parking_lot::Mutex::default(),
+        };
         let mut request = Request::untyped("Bank/pay", "", CallOptions::new());
         request.options.set_step(Arc::new(step));
         assert!(request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).is_ok());

@@ -45,7 +45,7 @@ impl RequestDispatcher {
         let owner = self.gateways.record_owner(context)?;
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
         let alias = self.alias_of(key, context);
-        let steps = route.rerun_on_unknown.then(|| Steps::new(key, &self.cache.step_histories));
+        let steps = route.rerun_on_unknown.then(|| Steps::new(key, &route.name, &self.cache.local_journals));
 
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
@@ -441,8 +441,10 @@ async fn execute(
     };
     let result = run.await;
 
-    let result = lease.apply_report(&execution.request.context, result).await;
-    let result = Steps::apply(&execution.request.context, result).await;
+    let mut result = lease.apply_report(&execution.request.context, result).await;
+    if Steps::are_used(&execution.request.context) {
+        lease.stays_unfinished = Box::pin(Steps::end_run(&execution.request.context, &mut result)).await;
+    }
     if execution.request.context.response_extras().is_not_executed {
         lease.mark_not_executed();
         execution.request.context.response_extras().follows_unknown_run |= lease.is_rerun;

@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, time::Instant};
 use super::{dispatcher::RequestDispatcher, local::LocalCall};
 use crate::{
     base::{Executed, MethodId, Reason, Status, watch},
-    call::{AttemptTerms, DrainNotice, PeerInfo, PriorAttempt, Request, Response},
+    call::{AttemptTerms, DrainNotice, PeerInfo, PriorAttempt, Request, Response, step_call::StepCall},
     client::channel::build_retry_head,
     transport::{Identity, Peer},
     wire::{CallHead, ConnectionMemory, Limits, check_arguments_len},
@@ -136,7 +136,8 @@ impl LocalCalls {
         let declared = request.options.get_first_sent_at();
         let declared =
             declared.map(|first_sent_at| PriorAttempt { first_sent_at, sent_to_other_target: false });
-        let prior = PriorAttempt::merge(declared, request.prior_attempt);
+        let prior =
+            StepCall::attempts_to_cover(&request, PriorAttempt::merge(declared, request.prior_attempt));
         let retry = request.request_id.and_then(|_| build_retry_head(prior, now));
         let mut head = CallHead { retry, ..request.head(None, terms) };
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 pub use self::server::long_queue;
-pub(super) use self::server::{failing_method, store_problem};
+pub(super) use self::server::{failing_method, store_problem, unfinished_requests};
 use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
 use crate::{
     base::{DRAINING_TAG, LEAVING_TAG, NOT_READY_TAG},

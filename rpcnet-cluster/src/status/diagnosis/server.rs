@@ -54,6 +54,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         }
         problems.extend(access_problems(server, evidence));
         problems.extend(store_problem(server));
+        problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
         problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
     }
     problems
@@ -92,6 +93,17 @@ pub(in crate::status) fn store_problem(server: &ServerStatus) -> Option<Problem>
         fill.min(1.0) * 100.0
     );
     Some(Problem::warning("full_store", text, FULL_STORE_FIX))
+}
+
+pub(in crate::status) fn unfinished_requests(method: &str, count: usize) -> Problem {
+    let requests = if count == 1 { "request" } else { "requests" };
+    Problem::warning(
+        "unfinished_requests",
+        format!(
+            "has left {count} {requests} to {method} unfinished in the last 10 min, after a step with an effect"
+        ),
+        "retry them with their request ids, unless another worker has finished them; its log has each id under `rpcnet::steps`",
+    )
 }
 
 fn probe_problem(evidence: &Evidence) -> Option<Problem> {

@@ -22,7 +22,7 @@ use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
     call::{
         AttemptTerms, CallOptions, DeadlineOrigin, Failure, FailureKind, PriorAttempt, Reply, Request,
-        Response, SentCall, SentRequests, nested_outcome::Attempts,
+        Response, SentCall, SentRequests, nested_outcome::Attempts, step_call::StepCall,
     },
     codec::{Codec, Codecs},
     descriptor::MethodLayout,
@@ -170,15 +170,18 @@ impl Channel {
             };
 
             let is_rejected = matches!(result, Err(Failure { kind: FailureKind::NotExecuted(_), .. }));
-            Attempts::record(
-                &call.request.options,
-                is_rejected,
-                result.as_ref().err().map(|failure| &failure.status),
-            );
+            let is_query = terms.handover.is_some_and(|handover| handover.is_query());
+            if !is_query {
+                Attempts::record(
+                    &call.request.options,
+                    is_rejected,
+                    result.as_ref().err().map(|failure| &failure.status),
+                );
+            }
 
             let explain = |failure: Failure| match failure.kind {
                 // This is the usual reply to a query, and its text is never shown.
-                FailureKind::Note(_) if terms.handover.is_some_and(|handover| handover.is_query()) => failure,
+                FailureKind::Note(_) if is_query => failure,
                 kind => Failure { kind, status: call.handle_failure(now, failure.status) },
             };
             finish(result.map_err(explain), &call, timer, origin)
@@ -486,7 +489,7 @@ impl ChannelCall<'_> {
             declared.map(|first_sent_at| PriorAttempt { first_sent_at, sent_to_other_target: false });
         // A client of several servers has added its attempts at the others.
         let prior = PriorAttempt::merge(PriorAttempt::merge(own, declared), self.request.prior_attempt);
-        let mut retry = build_retry_head(prior, now)?;
+        let mut retry = build_retry_head(StepCall::attempts_to_cover(self.request, prior), now)?;
         if own.is_some_and(|own| own.sent_to_other_target) {
             // A shared store accepts retries from other processes, but not if they are older than its records.
             retry.first_attempt_age = Duration::MAX;

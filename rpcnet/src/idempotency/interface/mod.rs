@@ -2,6 +2,7 @@
 
 mod claim;
 mod claimed_record;
+mod journal_store;
 mod record_store;
 
 #[cfg(feature = "redis")]
@@ -9,5 +10,7 @@ pub(super) use self::record_store::FINISH_TIMEOUT_DEFAULT;
 pub use self::{
     claim::{Claim, ClaimResult, RecordState},
     claimed_record::ClaimedRecord,
-    record_store::{RecordStore, StoreFuture},
+    journal_store::{JournalEntry, JournalStore},
+    record_store::RecordStore,
 };
+pub use super::values::StoreFuture;

@@ -1,15 +1,15 @@
 //! The trait of all stores.
 
-use std::{fmt, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
-use super::claim::{Claim, ClaimResult, RecordState};
-use crate::idempotency::values::{KeyedCallStats, RecordId, RequestOutcome, StoreError};
+use super::{
+    claim::{Claim, ClaimResult, RecordState},
+    journal_store::JournalStore,
+};
+use crate::idempotency::values::{KeyedCallStats, RecordId, RequestOutcome, StoreFuture};
 
 /// Long enough for a restart of a database, and short enough to return the response within the default deadline.
 pub(crate) const FINISH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
-
-/// The future that the methods of a [`RecordStore`] return.
-pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 /// Stores the records of keyed calls.
 ///
@@ -47,7 +47,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Returns an error if the outcome was not recorded. After [`StoreError::Unavailable`] and [`StoreError::QueueFull`], the server
+    /// Returns an error if the outcome was not recorded. After [`StoreError::Unavailable`](crate::store::StoreError::Unavailable) and [`StoreError::QueueFull`](crate::store::StoreError::QueueFull), the server
     /// calls the method again until [`finish_timeout`](Self::finish_timeout) has passed. The caller then still gets its response,
     /// but a repeat gets `OutcomeUnknown`, or runs again if the method allows it.
     fn finish<'a>(&'a self, record: RecordId, fence: u64, outcome: &'a RequestOutcome)
@@ -81,35 +81,10 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         })
     }
 
-    /// Adds an entry to the journal of a request, which shows a rerun how far the earlier runs have come. Returns false if the store
-    /// keeps no journals, as the default does.
-    ///
-    /// `index` is the number of earlier entries, so a repeat of the operation adds nothing. The entry must be as durable as a claim.
-    /// A journal needs no room within the limits of the store, and lasts until its record has a response or is removed.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StoreError::Fenced`] if the record is missing, has another fence or has a response, and another error if the entry
-    /// may be missing.
-    fn append_to_journal<'a>(
-        &'a self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &'a [u8],
-    ) -> StoreFuture<'a, bool> {
-        let _ = (record, fence, index, entry);
-        Box::pin(std::future::ready(Ok(false)))
-    }
-
-    /// Returns the entries that all runs of a request have [appended](Self::append_to_journal), in order. The default returns none.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if entries may be missing from the result.
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        let _ = record;
-        Box::pin(std::future::ready(Ok(Vec::new())))
+    /// Returns the journals of the store. With the default, `None`, a rerun on another server must ask the service of each
+    /// [step](crate::Context::step) again, and fails if one has no record left.
+    fn journals(&self) -> Option<&dyn JournalStore> {
+        None
     }
 
     /// Returns for how long the server repeats a [`finish`](Self::finish) that has failed. The caller waits meanwhile. The default
@@ -126,7 +101,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Fenced`] if another execution has taken over, and another error if the result is not known yet.
+    /// Returns [`StoreError::Fenced`](crate::store::StoreError::Fenced) if another execution has taken over, and another error if the result is not known yet.
     fn committed_outcome(&self, record: RecordId, fence: u64) -> StoreFuture<'_, Option<RequestOutcome>> {
         let _ = (record, fence);
         Box::pin(std::future::ready(Ok(None)))
@@ -150,7 +125,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Fenced`] if another execution has taken over, and another error if it could not be renewed.
+    /// Returns [`StoreError::Fenced`](crate::store::StoreError::Fenced) if another execution has taken over, and another error if it could not be renewed.
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
         let _ = (record, fence);
         Box::pin(std::future::ready(Ok(())))
@@ -207,18 +182,8 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
         (**self).read(claim)
     }
 
-    fn append_to_journal<'a>(
-        &'a self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &'a [u8],
-    ) -> StoreFuture<'a, bool> {
-        (**self).append_to_journal(record, fence, index, entry)
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        (**self).read_journal(record)
+    fn journals(&self) -> Option<&dyn JournalStore> {
+        (**self).journals()
     }
 
     fn finish_timeout(&self) -> Duration {

@@ -12,7 +12,7 @@ use super::records::Records;
 use crate::{
     base::log_limit::warning_due,
     idempotency::{
-        interface::RecordStore,
+        interface::{RecordStore, StoreFuture},
         values::{RecordId, RequestOutcome, StoreError},
     },
 };
@@ -92,16 +92,10 @@ impl HeldClaim {
         outcome: &RequestOutcome,
         timeout: Duration,
     ) -> Result<(), StoreError> {
-        let started_at = Instant::now();
-        loop {
-            let result = self.store.finish(self.record, self.fence, outcome).await;
-            self.records.store_health.record_write(&result);
-
-            if !result.as_ref().is_err_and(is_temporary) || started_at.elapsed() >= timeout {
-                return result;
-            }
-            sleep(RETRY_DELAY).await;
-        }
+        repeat_while_unavailable(&self.records, timeout, || {
+            self.store.finish(self.record, self.fence, outcome)
+        })
+        .await
     }
 
     pub(super) async fn record_late(self, outcome: RequestOutcome, _renewal: JoinSet<()>) {
@@ -112,6 +106,24 @@ impl HeldClaim {
 
     pub(super) fn log_unrecorded(&self, error: &StoreError) {
         tracing::error!(id = %self.id, %error, "cannot record the result of a keyed call: its repeats get `OutcomeUnknown` or run again");
+    }
+}
+
+/// Makes a write, and repeats it for up to `timeout`.
+pub(crate) async fn repeat_while_unavailable<'a>(
+    records: &Records,
+    timeout: Duration,
+    write: impl Fn() -> StoreFuture<'a, ()>,
+) -> Result<(), StoreError> {
+    let started_at = Instant::now();
+    loop {
+        let result = write().await;
+        records.store_health.record_write(&result);
+
+        if !result.as_ref().is_err_and(is_temporary) || started_at.elapsed() >= timeout {
+            return result;
+        }
+        sleep(RETRY_DELAY).await;
     }
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct ExecutionLease {
     pub(crate) is_rerun: bool,
     /// Whether the handler has marked its error as not executed.
     marked_not_executed: bool,
+    /// Whether a retry continues the request, although its caller gets the error of the handler.
+    pub(crate) stays_unfinished: bool,
     /// The claim in the store, if the record is there.
     store_lease: Option<StoreLease>,
     /// Whether the outcome has not been reported yet.
@@ -62,6 +64,7 @@ impl ExecutionLease {
             request_id,
             is_rerun,
             marked_not_executed: false,
+            stays_unfinished: false,
             store_lease: records.store.clone().map(|store| StoreLease { store, fence: None, renewal: None }),
             outcome_pending: true,
         }
@@ -124,6 +127,7 @@ impl ExecutionLease {
     pub(crate) fn complete(mut self, now: Instant, result: Result<StoredResponse, &Status>) {
         let outcome = self.outcome_for(&result);
         let shared_result = match result {
+            Ok(response) if self.stays_unfinished => Ok((response, Executed::Yes)),
             // Also in a rerun: a step would take an error without the mark for the recorded result.
             Ok(response) => Ok((response, outcome.executed())),
             Err(status) if status.executed() == Executed::No => Err(statuses::original_rejected()),
@@ -139,6 +143,7 @@ impl ExecutionLease {
     /// Derives the outcome of the request from the result of its handler.
     fn outcome_for(&self, result: &Result<StoredResponse, &Status>) -> RequestOutcome {
         let outcome = match result {
+            _ if self.stays_unfinished => RequestOutcome::Unknown,
             Ok(response) if self.marked_not_executed && response.is_error() => RequestOutcome::NotExecuted,
             _ => RequestOutcome::from_result(result),
         };

@@ -12,10 +12,12 @@ mod room_forecast;
 mod running_request;
 pub(super) mod statuses;
 mod store_health;
+mod unfinished;
 
 pub(crate) use self::{
     begin::{KeyedCallAction, begin_in_memory, begin_with_store},
     call::{KeyedCall, MovedRequest, Turn},
+    held_claim::repeat_while_unavailable,
     lease::ExecutionLease,
     records::{Records, now},
     running_request::{AttachedCall, RunningRequest},

@@ -1,8 +1,14 @@
 //! The handle with which a program watches the records of its server.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, Weak},
+};
 
-use super::{records::Records, store_health::StoreHealth};
+use super::{
+    records::{Records, now},
+    store_health::StoreHealth,
+};
 use crate::idempotency::values::KeyedCallStats;
 
 /// A handle that reads how many keyed calls a server has recorded. See
@@ -27,6 +33,21 @@ impl KeyedCallMonitor {
     #[doc(hidden)]
     pub fn has_own_records(&self) -> bool {
         self.0.get().and_then(Weak::upgrade).is_some_and(|records| !records.is_shared())
+    }
+
+    /// Returns the number of runs that have ended without a result after a [step](crate::Context::step) with an effect.
+    pub fn unfinished_runs(&self) -> u64 {
+        self.0.get().and_then(Weak::upgrade).map_or(0, |records| records.unfinished.runs())
+    }
+
+    /// Returns the number of requests of each method whose last such run was in the last 10 min. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn unfinished_requests(&self) -> BTreeMap<String, usize> {
+        self.0
+            .get()
+            .and_then(Weak::upgrade)
+            .map(|records| records.unfinished.by_method(now()))
+            .unwrap_or_default()
     }
 
     /// Returns the health of the server's [store](crate::store). Returns `None` if the server has no store, or does not serve.

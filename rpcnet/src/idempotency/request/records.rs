@@ -18,6 +18,7 @@ use super::{
     room_forecast::{RoomForecast, Shortage},
     statuses,
     store_health::HealthTracker,
+    unfinished::UnfinishedRequests,
 };
 use crate::{
     base::{Executed, Status, log_limit::warning_due},
@@ -56,6 +57,7 @@ pub(crate) struct Records {
     /// The external store, if one is configured. The table in memory is then unused.
     pub(crate) store: Option<Arc<dyn RecordStore>>,
     pub(super) store_health: HealthTracker,
+    pub(crate) unfinished: UnfinishedRequests,
     /// Notified when a repeated call stops waiting for a running request.
     pub(super) attached_call_ended: Arc<Notify>,
     /// The key for the records in memory.
@@ -95,6 +97,7 @@ impl Records {
             state,
             store,
             store_health: HealthTracker::default(),
+            unfinished: UnfinishedRequests::default(),
             attached_call_ended,
             secret: HashSecret::random(),
             limits,
@@ -210,6 +213,7 @@ impl Records {
             caller: self.secret.caller_id(call.key.caller),
             fingerprints: self.secret.fingerprints(call.arguments, call.canonical_arguments),
             first_attempt_at,
+            unfinished_requests: if call.key.is_step() { self.unfinished.count(now()) } else { 0 },
             rerun_on_unknown: call.reruns_without_record(),
         }
     }
@@ -233,6 +237,7 @@ impl Records {
             may_have_run_elsewhere: call.retry.is_some_and(|retry| retry.may_have_run_elsewhere),
             rerun_on_unknown: call.reruns_without_record(),
             defers_takeover: false,
+            is_step: call.key.is_step(),
         }
     }
 
@@ -303,7 +308,7 @@ impl Records {
         read.await.ok()?
     }
 
-    fn handle_side_error(&self, error: &StoreError) -> Status {
+    pub(crate) fn handle_side_error(&self, error: &StoreError) -> Status {
         self.store_health.report_error(error);
         statuses::records_unavailable(error, Executed::No, self.is_shared())
     }

@@ -1,6 +1,6 @@
-//! The age and the steps of a request in its store, for reruns in other processes.
+//! The age and the step ids of a request, in further records of its store.
 //!
-//! An incomplete request has no response that could hold them, so they are in further records:
+//! A store without journals has only this log, and so has release 0.2.3. Beside a journal, the first entry is its *rollback record*.
 //!
 //! - The *entries* are numbered from 0. The response of each has the time of the first run in Unix microseconds, and the ids of steps
 //!   that may have run, as big-endian numbers of 16 bytes.
@@ -9,20 +9,18 @@
 //!
 //! Later releases must find and read these records.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant, SystemTime},
-};
+use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
+pub(crate) use super::clock::UnixTime;
 use super::statuses;
 use crate::{
     base::{ResponseKind, Status},
     call::Response,
     idempotency::{
         interface::{Claim, ClaimResult, RecordState},
-        request::{Records, now, statuses::without_running},
+        request::{Records, statuses::without_running},
         values::{RequestKey, RequestOutcome, StoredResponse, share_owner},
     },
     transport::Identity,
@@ -34,13 +32,10 @@ const OWNER: &str = "\0log of steps";
 /// The name and the arguments of the mark. A store that reads by claiming can leave a record too, but without arguments.
 const MARK: &str = "mark";
 
-/// The age of a step that must only be replayed. It exceeds each window.
-const REPLAY_AGE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-
 /// The content of one entry, or of all.
 #[derive(Debug)]
 pub(crate) struct LoggedSteps {
-    pub(crate) first_run_at: Instant,
+    pub(crate) first_run_at: UnixTime,
     pub(crate) ids: BTreeSet<Uuid>,
 }
 
@@ -64,17 +59,29 @@ impl StepLog<'_> {
             );
         }
 
-        if entries.is_empty() {
-            // Without arguments, so that an interrupted default of `RecordStore::read` cannot leave a mark.
-            let has_mark =
-                self.records.read_record(&self.claim(MARK, "")).await? == RecordState::OtherArguments;
-            if !has_mark {
-                return Ok(None);
-            }
+        if entries.is_empty() && self.has_mark().await? {
             entries.push(LoggedSteps::expired());
         }
-        self.renew_mark().await?;
         Ok(entries.into_iter().reduce(LoggedSteps::merge))
+    }
+
+    /// Returns whether a server without journals has run the request within the window.
+    pub(super) async fn has_mark(&self) -> Result<bool, Status> {
+        // Without arguments, so that an interrupted default of `RecordStore::read` cannot leave a mark.
+        Ok(self.records.read_record(&self.claim(MARK, "")).await? == RecordState::OtherArguments)
+    }
+
+    pub(super) fn rollback_record(&self, steps: &LoggedSteps) -> (Claim, StoredResponse) {
+        (self.claim("0", ""), steps.encode())
+    }
+
+    /// Returns whether the store still has all records since `time`. It tells that only to the claim of a retry.
+    pub(super) async fn has_records_since(&self, time: UnixTime) -> Result<bool, Status> {
+        let claim = self.claim("probe", "");
+        let retry = Claim { age_at_arrival: Some(time.elapsed()), rerun_on_unknown: false, ..claim };
+
+        let refusal = self.records.write_record(&retry, &RequestOutcome::NotExecuted).await?;
+        Ok(matches!(refusal, None | Some(ClaimResult::Full { .. })))
     }
 
     pub(crate) async fn append(&self, steps: &LoggedSteps) -> Result<(), Status> {
@@ -126,7 +133,7 @@ impl StepLog<'_> {
 
 impl LoggedSteps {
     fn expired() -> Self {
-        Self { first_run_at: before_all_records(now()), ids: BTreeSet::new() }
+        Self { first_run_at: UnixTime::BEFORE_ALL_RECORDS, ids: BTreeSet::new() }
     }
 
     fn merge(self, other: Self) -> Self {
@@ -134,8 +141,7 @@ impl LoggedSteps {
     }
 
     fn encode(&self) -> StoredResponse {
-        let numbers =
-            [unix_time(self.first_run_at).as_micros()].into_iter().chain(self.ids.iter().map(Uuid::as_u128));
+        let numbers = [u128::from(self.first_run_at.0)].into_iter().chain(self.ids.iter().map(Uuid::as_u128));
         StoredResponse::new(&Response::new(
             ResponseKind::Ok,
             Vec::from_iter(numbers.flat_map(u128::to_be_bytes)),
@@ -145,30 +151,9 @@ impl LoggedSteps {
     fn decode(entry: &StoredResponse) -> Self {
         let payload = entry.to_response().payload;
         let mut numbers = payload.as_chunks().0.iter().copied().map(u128::from_be_bytes);
-        let first_run = Duration::from_micros(numbers.next().unwrap_or_default() as u64);
-
-        let now = now();
-        let first_run_at = subtract(now, unix_time(now).saturating_sub(first_run));
+        let first_run_at = UnixTime(numbers.next().unwrap_or_default() as u64);
         Self { first_run_at, ids: numbers.map(Uuid::from_u128).collect() }
     }
-}
-
-/// `time` can be ahead of the system's clock if the time of tokio is paused.
-fn unix_time(time: Instant) -> Duration {
-    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let now = Instant::now();
-    (since_epoch + time.saturating_duration_since(now)).saturating_sub(now.saturating_duration_since(time))
-}
-
-pub(crate) fn before_all_records(time: Instant) -> Instant {
-    subtract(time, REPLAY_AGE)
-}
-
-/// Stops at the earliest `Instant`, which on some systems is the start of the machine.
-fn subtract(time: Instant, age: Duration) -> Instant {
-    let parts = std::iter::successors(Some(age), |part| (!part.is_zero()).then(|| *part / 2));
-    time.checked_sub(age)
-        .unwrap_or_else(|| parts.fold(time, |time, part| time.checked_sub(part).unwrap_or(time)))
 }
 
 #[cfg(test)]
@@ -177,7 +162,7 @@ mod tests {
 
     #[test]
     fn the_format_of_an_entry_is_fixed() {
-        let minute_ago = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros() - 60_000_000;
+        let minute_ago = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() - 60_000_000;
         let bytes = [&[0][..], &minute_ago.to_be_bytes(), &7_u128.to_be_bytes()].concat();
 
         let entry = LoggedSteps::decode(&StoredResponse::from_bytes(&bytes).unwrap());

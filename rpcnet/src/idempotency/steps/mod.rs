@@ -1,7 +1,32 @@
-//! The nested calls of a handler that can run again: `run` makes them, and `log` shows them to reruns in other processes.
+//! Steps: the parts of a keyed handler that take effect once, however often the handler runs.
+//!
+//! Before a call with an effect is sent, the journal of its request gets its start and all results so far. A rerun replays those
+//! results, so only a call without a known outcome depends on the record of its server.
+//!
+//! | file | content |
+//! |---|---|
+//! | `context` | the methods that a handler calls |
+//! | `open_step` | one running step, which sends its calls |
+//! | `request` | the start and the end of a run, and its warnings |
+//! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
+//! | `run`, `replay` | the decisions of one run, without I/O |
+//! | `journal`, `encoding`, `clock` | the content and the format of a journal |
+//! | `local`, `log` | the substitutes in a store without journals. Release 0.2.3 reads only the log |
 
+mod clock;
+mod context;
+mod encoding;
+mod journal;
+mod local;
 pub(super) mod log;
+mod open_step;
+mod replay;
+mod request;
 mod run;
 mod statuses;
+mod storage;
 
-pub(crate) use self::run::{RequestWithSteps, StepHistories, Steps};
+pub(crate) use self::{
+    local::LocalJournals,
+    request::{RequestWithSteps, Steps},
+};

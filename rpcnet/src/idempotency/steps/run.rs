@@ -1,426 +1,318 @@
-//! Steps: the nested calls of a keyed handler, which run once however often the handler runs.
+//! One run of a handler with steps: which results its journal keeps, and whether its request is finished. Pure.
 //!
-//! The records of the called servers replay the finished steps, and the outcome of the outer request stays
-//! unknown until each step has a response.
+//! The result of a read or an idempotent call is *provisional* until a later call takes effect. A retry repeats a provisional call, so
+//! "not ready yet" or an expired token cannot block a request for good.
 
-use std::{
-    any::Any,
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use parking_lot::Mutex;
-use tokio::sync::{OnceCell, futures::Notified};
-use uuid::Uuid;
+use bytes::Bytes;
 
 use super::{
-    log::{LoggedSteps, StepLog, before_all_records},
+    clock::UnixTime,
+    encoding::{RESULTS_BYTES_MAX, SMALL_RESULT_BYTES_MAX},
+    journal::{CallId, CallIndex, CallKind, Journal, Message, Step},
+    replay::Replay,
     statuses,
 };
-use crate::{
-    base::{CallError, Code, Executed, MethodId, OnBehalfOf, Reason, ResponseKind, Status},
-    call::{
-        Context, Failure, KeyedExecution, Response,
-        nested_outcome::{STEP, StepCalls, StepTerms},
-        nested_time::NestedCall,
-    },
-    idempotency::{
-        interface::ClaimedRecord,
-        request::{RunningRequest, now},
-        values::{RecordId, RequestKey, RequestOutcome, share_owner},
-    },
-    transport::Identity,
-};
-
-/// The pauses between the calls of a step. They are few, because each call has its own attempts, and the outer caller retries too.
-const PAUSES: [Duration; 3] =
-    [Duration::from_millis(100), Duration::from_millis(300), Duration::from_millis(900)];
-
-/// The number of incomplete requests whose history a server keeps at least. It keeps at most twice as many.
-const HISTORIES_MIN: usize = 16_384;
-
-/// The newer and the older requests of a server that have incomplete steps.
-#[derive(Debug, Default)]
-pub(crate) struct StepHistories(Mutex<[HashMap<RecordId, StepHistory>; 2]>);
-
-/// A running request of a method that can have steps.
-#[derive(Debug)]
-pub(crate) struct RequestWithSteps {
-    pub(crate) request: RunningRequest,
-    pub(crate) steps: Box<Steps>,
-}
-
-/// The steps of one run of a handler.
-#[derive(Debug)]
-pub(crate) struct Steps {
-    caller: Option<Identity>,
-    method: MethodId,
-    request_id: Uuid,
-    histories: Arc<StepHistories>,
-    state: Mutex<RunState>,
-    /// The result of creating the log. All steps wait for it.
-    log_created: OnceCell<Result<(), Status>>,
-}
+use crate::base::{ResponseKind, Status};
 
 #[derive(Debug, Default)]
-struct RunState {
-    /// `None` before the first step.
-    history: Option<StepHistory>,
-    /// The steps in the log of the store. `None` if the request has no log.
-    logged: Option<BTreeSet<Uuid>>,
-    started: BTreeSet<Uuid>,
-    responded: usize,
-    /// The error for the outer caller.
-    failure: Option<Status>,
+pub(super) struct Run {
+    pub(super) journal: Journal,
+    replay: Replay,
+    /// The sequence number of the journal at the start of the run.
+    number: u64,
+    last_reached: Option<usize>,
+    open_steps: BTreeSet<usize>,
+    provisional: Vec<ProvisionalResult>,
+    /// The reads and errors that the journal has got because of a later call, in order.
+    inputs: Vec<CallIndex>,
+    effects: BTreeMap<CallIndex, Effect>,
+    result_bytes: usize,
+    /// The first step without a response, and the error for the outer caller.
+    failure: Option<(StepError, Status)>,
+    /// The last step that has returned the error of its method.
+    last_error: Option<StepError>,
 }
 
-/// This server's knowledge of the runs of a request.
+/// The error of a step, for the log.
+#[derive(Debug, Clone)]
+pub(super) struct StepError {
+    pub(super) step: usize,
+    pub(super) text: String,
+}
+
 #[derive(Debug)]
-struct StepHistory {
-    first_run_at: Instant,
-    /// Whether all runs were in this process, so that a step without an entry has not run.
-    is_complete: bool,
-    executed: HashMap<Uuid, Executed>,
+struct ProvisionalResult {
+    call: CallIndex,
+    kind: ResponseKind,
+    /// `None` if it is too large.
+    response: Option<Bytes>,
+    /// The number of steps that the run had reached at its arrival.
+    steps_before: usize,
 }
 
-impl Context {
-    /// Makes a nested call that takes effect once, however often and on whichever worker this handler runs for its request. The
-    /// method of the handler needs `#[rpc(on_unknown = "rerun")]`, and each run must reach the same steps.
-    ///
-    /// If the record of the step has expired, the step fails. **If that of the request has expired too, a retry counts as a new
-    /// request**, unless its caller [marks it](crate::CallOptions::first_sent_at).
-    ///
-    /// `call` gets the request id of the step, which follows from the caller, method and request id of the handler and from `name`.
-    /// It calls one keyed method with a generated client, or methods with `read` or `idempotent`. A server with authenticated clients
-    /// must list this worker in [`allow_steps`](crate::ServerBuilder::allow_steps).
-    ///
-    /// ```
-    /// # use rpcnet::prelude::*;
-    /// # #[rpc_trait]
-    /// # trait Bank {
-    /// #     async fn pay(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
-    /// # }
-    /// async fn order(ctx: Context, bank: &BankClient) -> rpcnet::Result<u64> {
-    ///     Ok(ctx.step("pay", |id| bank.pay(id, 500)).await?)
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Returns [`CallError::App`] if the called method has run and returned an error. Each rerun gets the same one from a keyed method.
-    ///
-    /// Each other error leaves the request incomplete, and so does dropping the future. Further steps and commits then fail, the result
-    /// of the handler is discarded, and its caller gets [`Reason::StepIncomplete`].
-    pub async fn step<T, E, F>(&self, name: &str, mut call: impl FnMut(Uuid) -> F) -> Result<T, CallError<E>>
-    where
-        F: Future<Output = Result<T, CallError<E>>>,
-    {
-        let Some((steps, request)) = Steps::of_handler(self) else {
-            return Err(statuses::step_failed(
-                name,
-                "needs a keyed method with `#[rpc(on_unknown = \"rerun\")]`",
-            )
-            .into());
-        };
-        let (terms, mut executed) = steps.start(name, self, request)?;
-        let open = OpenStep(steps);
-
-        if let Err(cause) = steps.log_created.get_or_init(|| Box::pin(steps.save(request))).await {
-            steps.record(&terms, executed);
-            return Err(steps.fail(statuses::request_incomplete(cause.message())).into());
-        }
-
-        // Admission control must count the pauses as time in nested calls. It would otherwise lower the limit of the method.
-        let _nested = NestedCall::start();
-        let mut pauses = PAUSES.into_iter();
-        let cause = loop {
-            let calls = Arc::new(StepCalls::new(terms.clone()));
-            let mut future =
-                std::pin::pin!(STEP.scope(Arc::clone(&calls), async { call(terms.request_id).await }));
-
-            let result = std::future::poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await;
-            let outcome = *calls.outcome.lock();
-
-            let cause = match result {
-                Err(CallError::Status(status) | CallError::OutcomeUnknown(status)) => status,
-                _ if !outcome.has_call => {
-                    let problem = "has made no call with a generated client in its own task";
-                    return Err(steps.fail(statuses::step_failed(name, problem)).into());
-                }
-                Err(_) if outcome.attempts.was_rejected => Failure::not_executed_status(),
-                _ if outcome.is_keyed && !outcome.has_keyed_response => Status::new(
-                    Reason::Unspecified,
-                    Executed::Unknown,
-                    "its function has hidden the failure of its keyed call",
-                ),
-                response => {
-                    steps.record(&terms, if outcome.is_keyed { Executed::Yes } else { executed });
-                    steps.state.lock().responded += 1;
-                    std::mem::forget(open);
-                    return response;
-                }
-            };
-
-            let may_have_run = outcome.attempts.may_have_run || cause.executed() != Executed::No;
-            if executed == Executed::No && outcome.is_keyed && may_have_run {
-                executed = Executed::Unknown;
-            }
-
-            // Only the calls of a generated client are known to be safe to repeat.
-            let retries = outcome.has_call && is_worth_a_retry(&cause) && !self.is_draining();
-            match pauses.next().filter(|_| retries) {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => break cause,
-            }
-        };
-
-        steps.record(&terms, executed);
-        steps.fail(statuses::step_incomplete(name, &cause));
-        Err(cause.with_executed(Executed::Unknown).with_context(format_args!("step {name:?}")).into())
-    }
+/// A call of this run that can change data.
+#[derive(Debug)]
+struct Effect {
+    /// The number of `inputs` on which it can depend.
+    inputs: usize,
+    /// `Some` if an earlier run may have made the call. Within a run, the client knows its own attempts.
+    first_sent_at: Option<UnixTime>,
+    may_have_run: bool,
 }
 
-/// Keeps further steps from starting if the handler drops this one.
-struct OpenStep<'a>(&'a Steps);
-
-impl Drop for OpenStep<'_> {
-    fn drop(&mut self) {
-        self.0.fail(statuses::request_incomplete("a step was dropped, as by a timeout or `try_join!`"));
-    }
+/// The result of a call that was sent.
+#[derive(Debug)]
+pub(super) enum CallEnd {
+    /// The bytes are missing if the response has no recorded form.
+    Responded(ResponseKind, Option<Bytes>),
+    Failed {
+        may_have_run: bool,
+        rejected_at: Option<UnixTime>,
+    },
 }
 
-/// A retry would add to an overload, and a server with an incomplete step has retried it already.
-fn is_worth_a_retry(cause: &Status) -> bool {
-    cause.reason() != Reason::StepIncomplete
-        && matches!(cause.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Aborted | Code::Unknown)
-}
-
-impl Steps {
-    pub(crate) fn new(
-        RequestKey { caller, method, request_id }: RequestKey<'_>,
-        histories: &Arc<StepHistories>,
-    ) -> Box<Self> {
-        Box::new(Self {
-            caller: caller.cloned(),
-            method,
-            request_id,
-            histories: Arc::clone(histories),
-            state: Mutex::default(),
-            log_created: OnceCell::new(),
-        })
-    }
-
-    fn key(&self) -> RequestKey<'_> {
-        RequestKey { caller: self.caller.as_ref(), method: self.method, request_id: self.request_id }
-    }
-
-    fn of_handler(context: &Context) -> Option<(&Self, &RunningRequest)> {
-        let request = context.running_request()? as &dyn Any;
-        let RequestWithSteps { request, steps } = request.downcast_ref()?;
-        Some((steps, request))
-    }
-
-    /// Reads the history of the earlier runs, before the handler of a rerun starts.
-    pub(crate) async fn load(context: &Context) -> Result<(), Status> {
-        let Some((steps, request)) = Self::of_handler(context) else { return Ok(()) };
-        let Some(records) = request.records.upgrade() else { return Ok(()) };
-        let logged = StepLog { records: &records, request: steps.key() }.load().await?;
-        let kept = steps.histories.0.lock().iter_mut().find_map(|kept| kept.remove(&request.record));
-
-        let state = &mut *steps.state.lock();
-        state.history = kept;
-        if let Some(LoggedSteps { first_run_at, ids }) = logged {
-            let history = state.history.get_or_insert_with(|| StepHistory::new(context, request));
-            history.first_run_at = history.first_run_at.min(first_run_at);
-            state.logged = Some(ids);
+impl Run {
+    pub(super) fn new(journal: Journal) -> Self {
+        let responses =
+            journal.steps().iter().flat_map(|step| &step.calls).filter_map(|call| call.response.as_ref());
+        Self {
+            replay: Replay::new(&journal),
+            number: journal.header.sequence,
+            result_bytes: responses.map(Bytes::len).sum(),
+            journal,
+            ..Self::default()
         }
-        Ok(())
     }
 
-    /// Adds the steps that may have run to the log. Doing so before each step would double the writes of a successful request.
-    async fn save(&self, request: &RunningRequest) -> Result<(), Status> {
-        let Some(records) = request.records.upgrade().filter(|records| records.has_store()) else {
-            return Ok(());
-        };
-        let Some(entry) = self.state.lock().unlogged() else { return Ok(()) };
-
-        let log = StepLog { records: &records, request: self.key() };
-        log.append(&entry).await?;
-        if self.state.lock().logged.is_none() {
-            log.renew_mark().await?;
-        }
-        self.state.lock().logged.get_or_insert_default().extend(entry.ids);
-        Ok(())
+    pub(super) fn name_of(&self, step: usize) -> &str {
+        &self.journal.steps()[step].name
     }
 
-    /// Returns the terms of a step, and whether this process has run it before.
-    fn start(
-        &self,
-        name: &str,
-        context: &Context,
-        request: &RunningRequest,
-    ) -> Result<(StepTerms, Executed), Status> {
-        let key = self.key();
-        let request_id = key.step_id(name);
+    pub(super) fn start_step(&mut self, name: &str, has_committed: bool) -> Result<usize, Status> {
+        let step = self.journal.find_or_add_step(name, self.number, self.last_reached);
+        self.last_reached = Some(step);
 
-        let state = &mut *self.state.lock();
-        if !state.started.insert(request_id) {
-            state.failure = Some(statuses::step_failed(name, "is used twice; give each step its own name"));
+        if !self.replay.reach(&self.journal, step) {
+            self.fail(step, statuses::step_failed(name, "is used twice; give each step its own name"), None);
         }
-        let commit = request.store_record.as_ref().and_then(ClaimedRecord::reported_outcome);
-        if let Some(RequestOutcome::Responded(_)) = commit {
-            state.failure = Some(statuses::step_failed(name, "follows the commit, so no retry could run it"));
+        if has_committed {
+            self.fail(step, statuses::step_failed(name, "follows the commit, and can never run"), None);
         }
 
-        let history = state.history.get_or_insert_with(|| StepHistory::new(context, request));
-        if request.is_rerun {
-            history.add_rerun(context, request);
+        if let Some(&added) = self.replay.renamed.get(&step) {
+            self.journal.step_mut(added).is_distinct = true;
+            let problem = format!(
+                "the new step {:?} was mistaken for step {name:?}, which makes an equal call",
+                self.name_of(added)
+            );
+            self.fail(added, statuses::request_incomplete(&problem), None);
         }
 
         // A fallback for a step with an unknown outcome could take effect beside it.
-        state.failure.clone().map_or(Ok(()), Err)?;
-
-        let entry = history.executed.entry(request_id).or_insert(Executed::No);
-        let executed = *entry;
-        let first_sent_at = match executed {
-            Executed::No if history.is_complete => None,
-            Executed::Yes => Some(before_all_records(history.first_run_at)),
-            _ => Some(history.first_run_at),
-        };
-        // This stays if the handler drops the step.
-        *entry = if executed == Executed::No { Executed::Unknown } else { executed };
-
-        let caller = share_owner(key.caller).unwrap_or_default();
-        let caller = OnBehalfOf::new(&caller[..caller.floor_char_boundary(OnBehalfOf::BYTES_MAX)]);
-        Ok((StepTerms { request_id, caller, first_sent_at }, executed))
+        self.check_not_failed()?;
+        self.open_steps.insert(step);
+        Ok(step)
     }
 
-    fn record(&self, step: &StepTerms, executed: Executed) {
-        if let Some(history) = &mut self.state.lock().history {
-            history.executed.insert(step.request_id, executed);
+    /// Forgets the calls of a step whose function has failed, as far as no effect depends on them. Returns whether that includes a
+    /// keyed call.
+    pub(super) fn restart_step(&mut self, step: usize) -> bool {
+        self.replay.restart(&self.journal, step);
+        self.provisional.retain(|result| result.call.step != step);
+
+        let mut has_keyed_call = false;
+        for (index, _) in
+            self.effects.extract_if(.., |index, effect| index.step == step && !effect.may_have_run)
+        {
+            let call = self.journal.call_mut(index);
+            call.sent_at = None;
+            has_keyed_call |= call.id.kind == CallKind::Keyed;
+        }
+        has_keyed_call
+    }
+
+    /// `error` is the text of the error that the called method has returned.
+    pub(super) fn finish_step(&mut self, step: usize, error: Option<String>) {
+        self.open_steps.remove(&step);
+        if let Some(text) = error {
+            self.last_error = Some(StepError { step, text });
         }
     }
 
-    fn fail(&self, failure: Status) -> Status {
-        self.state.lock().failure.get_or_insert(failure).clone()
+    pub(super) fn is_open(&self, step: usize) -> bool {
+        self.open_steps.contains(&step)
+    }
+
+    /// Ends the run without a result. Returns the status of its first failure.
+    pub(super) fn fail(&mut self, step: usize, status: Status, cause: Option<String>) -> Status {
+        let text = cause.unwrap_or_else(|| status.message().to_owned());
+        self.failure.get_or_insert((StepError { step, text }, status)).1.clone()
+    }
+
+    pub(super) fn check_not_failed(&self) -> Result<(), Status> {
+        self.failure.as_ref().map_or(Ok(()), |(_, status)| Err(status.clone()))
+    }
+
+    /// Returns the place of a call in the journal.
+    pub(super) fn find_call(&mut self, step: usize, id: CallId) -> Result<CallIndex, Status> {
+        let found = self.replay.find_or_add(&mut self.journal, step, id);
+        found.map_err(|problem| self.fail(step, statuses::step_failed(self.name_of(step), problem), None))
+    }
+
+    /// Adds the start of a call that can change data, and the results on which it can depend. Returns the time of its first attempt,
+    /// if an earlier run may have made one.
+    pub(super) fn start_effect(
+        &mut self,
+        now: UnixTime,
+        step: usize,
+        index: CallIndex,
+        message: Option<Message>,
+    ) -> Option<UnixTime> {
+        // A parallel step is not a reaction to an error, and must not make that error final.
+        let steps_before = self.replay.reached[&step];
+        self.record_provisional(|result, _| {
+            result.kind == ResponseKind::Ok || result.steps_before <= steps_before || result.call.step == step
+        });
+
+        let (sent_at, gap_since) = (self.journal.call(index).sent_at, self.journal.header.gap_since);
+        self.journal.header.first_run_at.get_or_insert(now);
+        if sent_at.is_none() {
+            let call = self.journal.call_mut(index);
+            call.sent_at = Some(gap_since.unwrap_or(now));
+            // A run in the gap can have sent other arguments.
+            call.message = message.filter(|_| gap_since.is_none());
+        }
+
+        let first_sent_at = sent_at.or(gap_since);
+        let effect = self.effects.entry(index).or_insert(Effect {
+            inputs: 0,
+            first_sent_at,
+            may_have_run: first_sent_at.is_some(),
+        });
+        effect.inputs = self.inputs.len();
+        effect.first_sent_at
+    }
+
+    /// Counts a call as possibly run, also if it is dropped. Returns whether it did so before.
+    pub(super) fn send(&mut self, index: CallIndex) -> bool {
+        self.effects.get_mut(&index).is_some_and(|effect| std::mem::replace(&mut effect.may_have_run, true))
+    }
+
+    pub(super) fn end_call(&mut self, index: CallIndex, end: CallEnd) {
+        match (end, self.journal.call(index).id.kind) {
+            (CallEnd::Failed { may_have_run, rejected_at }, kind) => {
+                self.effects.entry(index).and_modify(|effect| effect.may_have_run = may_have_run);
+                if may_have_run && rejected_at.is_some() && kind == CallKind::Keyed {
+                    self.journal.call_mut(index).rejected_at = rejected_at;
+                }
+            }
+            (CallEnd::Responded(kind, response), CallKind::Read | CallKind::Idempotent) => {
+                let response = self.reserve_room(response);
+                self.provisional.push(ProvisionalResult {
+                    call: index,
+                    kind,
+                    response,
+                    steps_before: self.replay.reached.len(),
+                });
+            }
+            (CallEnd::Responded(_, response), CallKind::Keyed | CallKind::Future) => {
+                let response = self.reserve_room(response);
+                let call = self.journal.call_mut(index);
+                call.message.take_if(|_| response.is_some());
+                (call.sent_at, call.rejected_at, call.response) =
+                    (Some(UnixTime::BEFORE_ALL_RECORDS), None, response);
+            }
+        }
+    }
+
+    fn reserve_room(&mut self, response: Option<Bytes>) -> Option<Bytes> {
+        let bytes_max = RESULTS_BYTES_MAX.saturating_sub(self.result_bytes).max(SMALL_RESULT_BYTES_MAX);
+        response
+            .filter(|response| response.len() <= bytes_max)
+            .inspect(|response| self.result_bytes += response.len())
+    }
+
+    /// The second argument of `filter` is whether the result is that of a successful write.
+    fn record_provisional(&mut self, filter: impl Fn(&ProvisionalResult, bool) -> bool) {
+        for result in std::mem::take(&mut self.provisional) {
+            let is_write = result.kind == ResponseKind::Ok && self.effects.contains_key(&result.call);
+            if filter(&result, is_write) {
+                self.journal.call_mut(result.call).response = result.response;
+                self.inputs.extend((!is_write).then_some(result.call));
+            } else {
+                self.provisional.push(result);
+            }
+        }
     }
 
     /// Returns an error if the request must not get a result, because a step has no response in this run.
-    fn check_complete(&self) -> Result<(), Status> {
-        let state = self.state.lock();
-        state.failure.clone().map_or(Ok(()), Err)?;
-
-        let has_skipped =
-            state.executed().chain(state.logged.iter().flatten()).any(|id| !state.started.contains(id))
-                || state.logged.is_some() && state.started.is_empty();
-        if has_skipped || state.responded < state.started.len() {
-            return Err(statuses::request_incomplete(
-                "the method has not awaited each step that it began in this or an earlier run",
-            ));
+    pub(super) fn check_complete(&self) -> Result<(), Status> {
+        self.check_not_failed()?;
+        if !self.open_steps.is_empty() {
+            return Err(statuses::request_incomplete("the method has not awaited each step that it began"));
         }
         Ok(())
     }
 
-    /// Returns the result of a call, given that of its handler.
-    pub(crate) async fn apply(
-        context: &Context,
-        result: Result<Response, Status>,
-    ) -> Result<Response, Status> {
-        let used = Self::of_handler(context).filter(|(steps, _)| steps.state.lock().history.is_some());
-        let Some((steps, request)) = used else { return result };
+    pub(super) fn reached_steps(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.replay.reached.keys().map(|step| self.name_of(*step))
+    }
 
-        let result = result.and_then(|response| {
-            // A rerun can find its success in its own data, before any step.
-            if response.kind != ResponseKind::Ok || !steps.state.lock().started.is_empty() {
-                steps.check_complete()?;
-            }
+    /// Returns the steps of earlier runs that may have taken effect, and that this run has left out.
+    pub(super) fn skipped_effects(&self) -> impl Iterator<Item = &Step> {
+        let steps = self.journal.steps().iter().enumerate();
+        steps
+            .filter(|(index, step)| step.may_have_effect() && !self.replay.has_passed(*index))
+            .map(|(_, step)| step)
+    }
 
-            // The steps have changed data, so the request can be neither forgotten nor ended by a passing fault.
-            let extras = context.response_extras();
-            if response.kind != ResponseKind::Ok
-                && (extras.is_not_executed || extras.nested_failures.lacks_response)
-            {
-                return Err(statuses::request_incomplete("the method has failed after a step"));
-            }
-            Ok(response)
-        });
+    /// Returns whether the run has ended before an effect of an earlier run. A step before a reached one was removed instead.
+    pub(super) fn has_stopped_early(&self) -> bool {
+        let mut unreached =
+            self.journal.order().into_iter().rev().take_while(|step| !self.replay.has_passed(*step));
+        unreached.any(|step| self.journal.steps()[step].may_have_effect())
+    }
 
-        if result.is_err() {
-            // A failure has the effect of a crash at this point, and the caller gets an error anyway.
-            let _ = Box::pin(steps.save(request)).await;
+    /// Returns the step that has returned the last error, and whether that error is provisional and untyped.
+    pub(super) fn last_error(&self) -> Option<(usize, bool)> {
+        let step = self.last_error.as_ref()?.step;
+        let is_own = |call: CallIndex| *self.replay.renamed.get(&call.step).unwrap_or(&call.step) == step;
+        Some((
+            step,
+            self.provisional
+                .iter()
+                .any(|result| is_own(result.call) && result.kind == ResponseKind::AppError),
+        ))
+    }
+
+    pub(super) fn has_effect_besides(&self, step: usize) -> bool {
+        self.journal.steps().iter().enumerate().any(|(index, other)| index != step && other.may_have_effect())
+    }
+
+    /// Returns the step at which the run has stopped.
+    pub(super) fn cause(&self) -> Option<&StepError> {
+        self.failure.as_ref().map(|(error, _)| error).or(self.last_error.as_ref())
+    }
+
+    /// Prepares the last entry of a run without a result: removes the calls that have not run, and the inputs that only they had.
+    pub(super) fn interrupt(&mut self) {
+        // Otherwise the handler itself can have rejected such a result, and expects another one from a retry.
+        if self.cause().is_some() {
+            self.record_provisional(|_, is_write| is_write);
         }
 
-        let history = steps.state.lock().history.take().filter(|_| result.is_err());
-        if let Some(history) = history {
-            let [newer, older] = &mut *steps.histories.0.lock();
-            if newer.len() >= HISTORIES_MIN {
-                *older = std::mem::take(newer);
+        let mut used_inputs = 0;
+        for (index, effect) in std::mem::take(&mut self.effects) {
+            if effect.may_have_run {
+                used_inputs = used_inputs.max(effect.inputs);
+            } else {
+                self.journal.call_mut(index).sent_at = None;
             }
-            newer.insert(request.record, history);
         }
-        result
-    }
-}
-
-impl KeyedExecution for RequestWithSteps {
-    fn is_rerun(&self) -> bool {
-        self.request.is_rerun
-    }
-
-    fn has_attached_calls(&self) -> bool {
-        self.request.has_attached_calls()
-    }
-
-    fn attached_call_ended(&self) -> Notified<'_> {
-        self.request.attached_call_ended()
-    }
-
-    fn store_record(&self) -> Option<&dyn Any> {
-        self.request.store_record()
-    }
-
-    fn check_complete(&self) -> Result<(), Status> {
-        self.steps.check_complete()
-    }
-}
-
-impl RunState {
-    /// Returns the steps that may have run in this process.
-    fn executed(&self) -> impl Iterator<Item = &Uuid> {
-        let known = self.history.iter().flat_map(|history| &history.executed);
-        known.filter(|(_, executed)| **executed != Executed::No).map(|(id, _)| id)
-    }
-
-    fn unlogged(&self) -> Option<LoggedSteps> {
-        let is_new = |id: &Uuid| self.logged.as_ref().is_none_or(|logged| !logged.contains(id));
-        let ids = BTreeSet::from_iter(self.executed().copied().filter(is_new));
-        (!ids.is_empty()).then_some(LoggedSteps { first_run_at: self.history.as_ref()?.first_run_at, ids })
-    }
-}
-
-impl StepHistory {
-    fn new(context: &Context, request: &RunningRequest) -> Self {
-        // Without a store, this server can have dropped the history of any request since its start.
-        let is_marked = context.retry().is_some_and(|retry| retry.may_have_run_elsewhere);
-        let without_log = request
-            .records
-            .upgrade()
-            .filter(|records| request.is_rerun && !is_marked && !records.has_store());
-
-        let first_run_at = without_log.map_or_else(now, |records| records.started_at);
-        Self { first_run_at, is_complete: !request.is_rerun, executed: HashMap::new() }
-    }
-
-    /// Adds the runs that other processes may have made.
-    fn add_rerun(&mut self, context: &Context, request: &RunningRequest) {
-        self.is_complete &= request.records.upgrade().is_some_and(|records| !records.is_shared());
-        let Some(retry) = context.retry() else { return };
-
-        let sent_at = retry.first_attempt_at;
-        let sent_at = if retry.is_older_than_clock { before_all_records(sent_at) } else { sent_at };
-        self.first_run_at = self.first_run_at.min(sent_at);
-        // The retry of a step cannot have run at a server without its record.
-        self.is_complete &= !retry.may_have_run_elsewhere || context.head().step_of.is_some();
+        for index in self.inputs.drain(..).skip(used_inputs) {
+            self.journal.call_mut(index).response = None;
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The errors of requests whose steps have not completed.
 
-use crate::base::{Code, Executed, Reason, Status, log_limit::warning_due};
+use crate::base::{Code, Executed, Reason, Status};
 
 /// The error for a request with steps that a retry continues.
 pub(super) fn request_incomplete(problem: &str) -> Status {
@@ -8,11 +8,26 @@ pub(super) fn request_incomplete(problem: &str) -> Status {
     Status::new(Reason::StepIncomplete, Executed::Unknown, message)
 }
 
-/// The error for a step that a retry alone does not repair.
-pub(super) fn step_failed(name: &str, problem: &str) -> Status {
-    let message =
-        format!("step {name:?} {problem}; the request may have run in part: do not send a new request id");
+/// The error for a request that a retry alone does not repair.
+pub(super) fn request_failed(problem: &str) -> Status {
+    let message = format!("{problem}; the request may have run in part: do not send a new request id");
     Status::with_code(Code::FailedPrecondition, Reason::StepIncomplete, Executed::Unknown, message)
+}
+
+pub(super) fn step_failed(name: &str, problem: &str) -> Status {
+    request_failed(&format!("step {name:?} {problem}"))
+}
+
+pub(super) fn passing_error(name: &str) -> Status {
+    request_incomplete(&format!("step {name:?} has returned an error (see the log of the worker)"))
+}
+
+pub(super) fn hidden_failure() -> Status {
+    Status::new(
+        Reason::Unspecified,
+        Executed::Unknown,
+        "its function has hidden the failure of its keyed call",
+    )
 }
 
 /// The error for the caller of a method whose step has failed. It lacks the text of `cause`, which names inner methods and workers.
@@ -21,6 +36,8 @@ pub(super) fn step_incomplete(name: &str, cause: &Status) -> Status {
         (Reason::RequestIdReused, _) => "has other arguments than in an earlier run, and was not run again",
         (Reason::DedupWindowExceeded | Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
         (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
+        (Reason::UndecodableResponse, _) => "has a response that this version of the service cannot read",
+        (Reason::MessageTooLarge, _) => "has a message that is too large; see the log of the worker",
         (_, Code::FailedPrecondition | Code::InvalidArgument) => "was refused; see the log of the worker",
         // Its worker may only be paused.
         (Reason::OutcomeUnknown, _) => {
@@ -29,8 +46,5 @@ pub(super) fn step_incomplete(name: &str, cause: &Status) -> Status {
         }
         (_, code) => return request_incomplete(&format!("step {name:?} has no response ({code})")),
     };
-    if let Some(suppressed) = warning_due("failed step", problem) {
-        tracing::error!(step = ?name, cause = ?cause.message(), suppressed, "a step has failed, and a retry alone does not help");
-    }
     step_failed(name, problem)
 }

@@ -56,3 +56,6 @@ pub(crate) fn unknown_version_cause(
         "it has format version {found}, but this release of RpcNet reads version {supported}: upgrade RpcNet, or use another store"
     )
 }
+
+/// The future that the methods of a [`RecordStore`](crate::store::RecordStore) return.
+pub type StoreFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;

@@ -12,7 +12,7 @@ pub(crate) use self::key::{
     Fingerprints, HashSecret, RequestKey, http_record_owner, share_owner, step_record_owner,
 };
 pub use self::{
-    error::StoreError,
+    error::{StoreError, StoreFuture},
     key::{CallerId, Fingerprint, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},

@@ -13,7 +13,7 @@ use std::{
     fmt,
     path::Path,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
@@ -28,7 +28,10 @@ use self::{
 use crate::{
     call::Context,
     idempotency::{
-        interface::{Claim, ClaimResult, ClaimedRecord, RecordState, RecordStore, StoreFuture},
+        interface::{
+            Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordState, RecordStore,
+            StoreFuture,
+        },
         values::{
             CacheLimits, KeyedCallStats, RecordId, RequestOutcome, Room, StoreError, StoredResponse, Usage,
         },
@@ -210,6 +213,7 @@ impl RedbInner {
         let transaction = self.database.begin_write()?;
         let mut records = RecordTransaction::open(&transaction, self.limits, self.clock_millis())?;
         records.forget_earlier_calls();
+        records.header.restored_at = transaction::millis(UNIX_EPOCH.elapsed().unwrap_or_default());
         let header = records.close()?;
         transaction.commit()?;
         *self.header.lock() = header;
@@ -231,9 +235,7 @@ impl RedbInner {
                 StoreWrite::Finish(record, fence, outcome) => {
                     unless_fenced(records.finish(record.to_bits(), *fence, outcome)?)
                 }
-                StoreWrite::Append { record, fence, index, entry } => {
-                    unless_fenced(records.append_to_journal(record.to_bits(), *fence, *index, entry)?)
-                }
+                StoreWrite::Journal(entry) => unless_fenced(records.write_journal(entry)?),
             });
         }
         let header = records.close()?;
@@ -274,19 +276,8 @@ impl RecordStore for RedbStore {
         Box::pin(async { lookup::read(&self.inner.database, claim) })
     }
 
-    fn append_to_journal<'a>(
-        &'a self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &'a [u8],
-    ) -> StoreFuture<'a, bool> {
-        let write = StoreWrite::Append { record, fence, index, entry: entry.to_vec() };
-        Box::pin(async { write_queue::submit_write(&self.inner, write).await.map(|_| true) })
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        Box::pin(async move { Ok(lookup::read_journal(&self.inner.database, record.to_bits())?) })
+    fn journals(&self) -> Option<&dyn JournalStore> {
+        Some(self)
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {
@@ -332,6 +323,23 @@ impl RecordStore for RedbStore {
 
     fn kind(&self) -> &'static str {
         "redb"
+    }
+}
+
+impl JournalStore for RedbStore {
+    fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
+        let write = StoreWrite::Journal(Box::new(entry.clone()));
+        Box::pin(async { write_queue::submit_write(&self.inner, write).await.map(drop) })
+    }
+
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
+        Box::pin(async move { Ok(lookup::read_journal(&self.inner.database, record.to_bits())?) })
+    }
+
+    fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
+        let restored_at = Duration::from_millis(self.inner.header.lock().restored_at);
+        let age = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(restored_at);
+        Box::pin(std::future::ready(Ok((!restored_at.is_zero()).then_some(age))))
     }
 }
 

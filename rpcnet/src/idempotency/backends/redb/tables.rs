@@ -102,6 +102,8 @@ pub(super) struct StoreHeader {
     pub(super) response_bytes: u64,
     /// The latest end time of all responses that were discarded to make room. Earlier releases ignore this and the further fields.
     pub(super) discarded_until: u64,
+    /// The Unix time of the last restore in milliseconds, or 0.
+    pub(super) restored_at: u64,
     /// The number and the size of all results that were ever recorded.
     pub(super) added_entries: u64,
     pub(super) added_bytes: u64,

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::idempotency::{
-    interface::{Claim, ClaimResult},
+    interface::{Claim, ClaimResult, JournalEntry},
     values::{RecordId, RequestOutcome, StoreError},
 };
 
@@ -15,7 +15,7 @@ use crate::idempotency::{
 pub(super) enum StoreWrite {
     Claim(Claim),
     Finish(RecordId, u64, RequestOutcome),
-    Append { record: RecordId, fence: u64, index: u16, entry: Vec<u8> },
+    Journal(Box<JournalEntry>),
 }
 
 pub(super) type WriteResult = Result<ClaimResult, StoreError>;

@@ -3,6 +3,7 @@
 mod connection;
 mod discovery;
 mod durability;
+mod journal;
 mod location;
 mod lost_claims;
 mod replication;
@@ -26,15 +27,15 @@ use self::{
     location::Location,
     lost_claims::LostClaims,
     reply::{
-        check_not_fenced, parse_claim_result, parse_journal, parse_record_state, parse_stats, reply_number,
-        reply_secret, reply_text,
+        check_not_fenced, parse_claim_result, parse_record_state, parse_stats, reply_number, reply_secret,
+        reply_text,
     },
     script::{Operation, RecordScript},
     settings::millis,
 };
 use super::url::StoreUrl;
 use crate::idempotency::{
-    interface::{Claim, ClaimResult, RecordState, RecordStore, StoreFuture},
+    interface::{Claim, ClaimResult, JournalStore, RecordState, RecordStore, StoreFuture},
     values::{HashSecret, KeyedCallStats, RecordId, RequestOutcome, StoreError, unknown_version_cause},
 };
 
@@ -273,7 +274,7 @@ impl RedisInner {
         let token = token.simple().to_string();
         let fingerprint = format!("{:032x}", claim.fingerprint.to_bits());
         let value_fingerprint = format!("{:032x}", claim.value_fingerprint.to_bits());
-        let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
+        let caller = script::caller_argument(claim.caller);
         let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
         let rerun: &[u8] = match (claim.rerun_on_unknown, claim.defers_takeover) {
             (false, _) => b"0",
@@ -296,8 +297,8 @@ impl RedisInner {
         ];
         arguments.extend(former_records.iter().map(String::as_bytes));
 
-        let operation =
-            Operation { name: "claim", secret, record: Some(claim.record), arguments: &arguments };
+        let name = if claim.is_step { "claim_step" } else { "claim" };
+        let operation = Operation { name, secret, record: Some(claim.record), arguments: &arguments };
         self.script.run(&operation, may_be_recorded).await
     }
 
@@ -322,23 +323,6 @@ impl RedisInner {
             (Err(_), WhenUnavailable::RunUnrecorded) => Ok(RecordState::Missing),
             (reply, _) => parse_record_state(claim, &reply?),
         }
-    }
-
-    async fn append_to_journal(
-        &self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &[u8],
-    ) -> Result<bool, StoreError> {
-        if fence == WhenUnavailable::UNRECORDED_FENCE {
-            return Ok(false);
-        }
-
-        let (fence, index) = (fence.to_string(), index.to_string());
-        let reply =
-            self.script.invoke("append", Some(record), &[fence.as_bytes(), index.as_bytes(), entry]).await?;
-        check_not_fenced(&reply).map(|()| true)
     }
 
     /// Returns the age of a retry in milliseconds.
@@ -418,20 +402,8 @@ impl RecordStore for RedisStore {
         Box::pin(self.inner.read(claim))
     }
 
-    fn append_to_journal<'a>(
-        &'a self,
-        record: RecordId,
-        fence: u64,
-        index: u16,
-        entry: &'a [u8],
-    ) -> StoreFuture<'a, bool> {
-        Box::pin(self.inner.append_to_journal(record, fence, index, entry))
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        Box::pin(
-            async move { parse_journal(self.inner.script.invoke("read_journal", Some(record), &[]).await?) },
-        )
+    fn journals(&self) -> Option<&dyn JournalStore> {
+        Some(&*self.inner.script)
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {

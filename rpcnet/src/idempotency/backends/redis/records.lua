@@ -6,7 +6,8 @@
 --                 format; 1 if it is missing), history, evictions and evicts (see `detect_loss`), lost_at and loss (the time
 --                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster (the last one that started).
 --                 For `room`: stat_entries and stat_bytes (all results ever recorded), stat_discarded (the latest end time of
---                 all discarded responses), stat_largest (the caller with the most records, among those that still add some)
+--                 all discarded responses), stat_largest (the caller with the most records, among those that still add some).
+--                 For `time_since_loss`: stat_restored
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
 --                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal)
@@ -17,6 +18,7 @@
 --   keepers       sorted set: callers by the bytes of their responses
 --   callers       hash: the number of records per caller
 --   released      sorted set: the tokens of claims that their server has given up, by time
+--   journals      sorted set: the records that have a journal, by the end of the window since its last write
 -- All times are in milliseconds.
 local prefix, operation = KEYS[1], ARGV[1]
 local secret, test_time, window, lease = ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
@@ -29,6 +31,7 @@ local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
 local EXPIRED_PER_CHECK_MAX = 256
 local OPEN_PERCENT = 80
+local RESERVED_STEPS, RESERVE_FACTOR_MAX = 8, 2
 local DEFAULT_WINDOW = 300000
 -- Longer than TCP tries to deliver the last bytes of a closed connection.
 local RELEASED_DURATION = 900000
@@ -340,6 +343,13 @@ local function has_used_share(caller)
     return count > 0 and count >= share_of(count)
 end
 
+-- Returns whether a step has room among the records that are reserved for unfinished requests.
+local function fits_into_reserve(caller)
+    local reserve = math.min(redis.call('ZCARD', key('journals')) * RESERVED_STEPS, entries_max * RESERVE_FACTOR_MAX)
+    local count = entries_of(caller)
+    return reserve > 0 and entries - reserve < entries_max and count - reserve < share_of(count)
+end
+
 -- Returns nil if there is room for another record. See `CacheLimits::eviction_for`.
 local function make_room(caller)
     local is_automatic = caller_entries_min < caller_entries_max
@@ -409,22 +419,39 @@ local function claim(caller, fingerprint, first_attempt_age, rerun, token, forme
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
 
     local full = make_room(caller)
-    if full then return full end
+    if full and not (operation == 'claim_step' and fits_into_reserve(caller)) then return full end
     add_entries(caller, 1)
     set_fingerprints(fingerprint, value_fingerprint)
     return set_running(caller, token, may_have_run and '1' or '0')
 end
 
-local function append_to_journal(fence, index, entry)
+-- Writes a record with a response, also if the store is full.
+local function replace_record(record, fingerprint, caller, response)
+    local row = redis.call('HMGET', key('r:' .. record), 'c', 'a')
+    if row[2] then delete_response(record, row[1], #row[2]) end
+    if not row[1] then
+        make_room(caller)
+        add_entries(caller, 1)
+    end
+
+    redis.call('HSET', key('r:' .. record), 'f', fingerprint, 'c', row[1] or caller, 'n', 0, 'w', integer(window))
+    set_ended(record, row[1] or caller, RESPONDED, response)
+end
+
+local function write_journal(fence, index, entry, rollback_record)
     local row = redis.call('HMGET', key('r:' .. id), 's', 'n')
     if row[2] ~= fence or row[1] == RESPONDED or row[1] == RESPONSE_DISCARDED then return { 'fenced' } end
+
     redis.call('HSET', key('r:' .. id), 'j' .. index, entry)
-    return { 'appended' }
+    redis.call('ZADD', key('journals'), integer(now + window), id)
+    if rollback_record[1] ~= '' then replace_record(unpack(rollback_record)) end
+    return { 'written' }
 end
 
 local function delete_journal()
     local index = 0
     while redis.call('HDEL', key('r:' .. id), 'j' .. index) == 1 do index = index + 1 end
+    if index > 0 then redis.call('ZREM', key('journals'), id) end
 end
 
 -- Records the outcome of the execution with this fence. This is also allowed after its lease has expired, as long as the request
@@ -471,7 +498,15 @@ end
 
 local function mark_restored()
     forget_earlier_calls()
+    redis.call('HSET', meta, 'stat_restored', integer(now))
     return { 'finished' }
+end
+
+local function time_since_loss()
+    detect_loss()
+    local times = redis.call('HMGET', meta, 'lost_at', 'doubt_until', 'stat_restored')
+    local latest = math.max(times[1] or 0, times[2] or 0, times[3] or 0)
+    return latest > 0 and { 'lost', integer(math.max(now - latest, 0)) } or { 'complete' }
 end
 
 local function open()
@@ -497,7 +532,7 @@ end
 local function check(history_of_server)
     local history, is_promoted = detect_loss()
     -- This server may have written to the former primary until now, however long ago the promotion was.
-    if is_promoted and history_of_server ~= '' and history_of_server ~= history then forget_earlier_calls() end
+    if is_promoted and history_of_server ~= '' and history_of_server ~= history then mark_restored() end
     local has_freed_memory = expire_records(EXPIRED_PER_CHECK_MAX)
 
     -- The total is wrong if Redis has evicted `meta` or one of the sets.
@@ -507,6 +542,7 @@ local function check(history_of_server)
     for _, token in ipairs(due('released', now - RELEASED_DURATION, EXPIRED_PER_CHECK_MAX)) do
         redis.call('ZREM', key('released'), token)
     end
+    for _, record in ipairs(due('journals', now, EXPIRED_PER_CHECK_MAX)) do redis.call('ZREM', key('journals'), record) end
 
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
     local lost_at, cause = recent_loss()
@@ -528,11 +564,12 @@ local function index_anonymous(cursor)
     return { 'indexed', next_cursor }
 end
 
-if operation == 'claim' then
+if operation == 'claim' or operation == 'claim_step' then
     return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16], ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 2) })
 end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
-if operation == 'append' then return append_to_journal(ARGV[13], ARGV[14], ARGV[15]) end
+if operation == 'write_journal' then return write_journal(ARGV[13], ARGV[14], ARGV[15], { unpack(ARGV, 16, 19) }) end
+if operation == 'time_since_loss' then return time_since_loss() end
 if operation == 'renew' then return renew(ARGV[13]) end
 if operation == 'release' then return release(ARGV[13]) end
 if operation == 'check' then return check(ARGV[13]) end

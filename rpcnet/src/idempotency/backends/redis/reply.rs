@@ -72,7 +72,7 @@ pub(super) fn parse_stats(reply: &[Value], limits: CacheLimits) -> Result<KeyedC
 
 pub(super) fn check_not_fenced(reply: &[Value]) -> Result<(), StoreError> {
     match reply_text(reply, 0) {
-        Some("finished" | "renewed" | "appended") => Ok(()),
+        Some("finished" | "renewed" | "written") => Ok(()),
         Some("fenced") => Err(StoreError::Fenced),
         _ => Err(StoreError::UnknownFormat),
     }

@@ -8,7 +8,7 @@ use super::{
     reply::{reply_secret, reply_text},
     settings::{RedisSettings, millis},
 };
-use crate::idempotency::values::{RecordId, StoreError, WhenFull};
+use crate::idempotency::values::{CallerId, RecordId, StoreError, WhenFull};
 
 /// The script, with its connection and the arguments that all operations have.
 pub(super) struct RecordScript {
@@ -147,6 +147,11 @@ impl RecordScript {
             .map(|start| (TEST_EPOCH_MILLIS + start.elapsed().as_millis()).to_string())
             .unwrap_or_default()
     }
+}
+
+/// Returns 0 for callers without an identity.
+pub(super) fn caller_argument(caller: CallerId) -> String {
+    caller.to_bits().map_or(0, |caller| caller.max(1)).to_string()
 }
 
 /// Returns the error for an operation whose record id was computed with an earlier secret.

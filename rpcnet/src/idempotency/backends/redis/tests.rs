@@ -189,7 +189,7 @@ async fn a_read_writes_nothing() {
     let before = changes().await;
     let claim = claim_for(&cache_over(&store), &keyed_call(1, b""));
     store.read(&claim).await.unwrap();
-    store.read_journal(claim.record).await.unwrap();
+    store.journals().unwrap().read_journal(claim.record).await.unwrap();
     assert_eq!(changes().await, before);
 }
 

@@ -204,14 +204,28 @@ async fn stats_show_the_fill_and_the_discarded_responses(open_cache: OpenCache<'
 
 async fn full_store_accepts_and_keeps_a_journal(open_cache: OpenCache<'_>) {
     let cache = open_cache(CacheLimits { entries_max: 1, bytes_max: 1, ..CacheLimits::default() });
-    if cache.records.has_store() {
-        let (store, claim) = store_and_claim(&cache, 1, b"");
-        let fence = start_run(&store, &claim).await;
-        assert!(store.append_to_journal(claim.record, fence, 0, b"paid").await.unwrap());
-
-        store.finish(claim.record, fence, &RequestOutcome::Unknown).await.unwrap();
-        assert_eq!(store.read_journal(claim.record).await.unwrap(), [b"paid"]);
+    if !cache.records.has_store() {
+        return;
     }
+
+    let (store, claim) = store_and_claim(&cache, 1, b"");
+    let has_room = async |id, is_step| {
+        let claim = Claim { is_step, ..store_and_claim(&cache, id, b"").1 };
+        matches!(store.claim(&claim).await.unwrap(), ClaimResult::Run { .. })
+    };
+    let fence = start_run(&store, &claim).await;
+    assert!(!has_room(2, true).await, "only a journal reserves room");
+
+    let mut entry = journals::entry_of(&claim, fence, 0, b"paid");
+    entry.rollback_record = Some((store_and_claim(&cache, 9, b"").1, response(1)));
+    store.journals().unwrap().write_journal(&entry).await.unwrap();
+    store.finish(claim.record, fence, &RequestOutcome::Unknown).await.unwrap();
+
+    assert_eq!(
+        [has_room(2, false).await, has_room(2, true).await, has_room(3, true).await],
+        [false, true, false]
+    );
+    assert_eq!(store.journals().unwrap().read_journal(claim.record).await.unwrap(), [b"paid"]);
 }
 
 /// For stores that are not shared between processes.

@@ -1,13 +1,13 @@
 //! The log of steps in real stores.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::TestRedis;
 use crate::idempotency::{
     CacheLimits, IdempotencyCache,
-    steps::log::{LoggedSteps, StepLog},
+    steps::log::{LoggedSteps, StepLog, UnixTime},
     store::{
         RecordStore, RedbStore, RedisSettings,
         conformance::{keyed_call, now},
@@ -21,13 +21,13 @@ async fn check_log(store: impl RecordStore) {
         assert!(log.load().await.unwrap().is_none());
     }
 
-    let first_run_at = now();
+    let first_run_at = UnixTime::now();
     for count in 1..=3 {
         log.append(&LoggedSteps { first_run_at, ids: [Uuid::from_u128(count)].into() }).await.unwrap();
 
         let logged = log.load().await.unwrap().unwrap();
         assert_eq!(logged.ids, (1..=count).map(Uuid::from_u128).collect());
-        assert!(logged.first_run_at.elapsed() < Duration::from_secs(60));
+        assert_eq!(logged.first_run_at, first_run_at);
     }
 }
 

@@ -1,0 +1,69 @@
+//! Tells a loss of writes from the expiry of records. Only a loss can make a journal incomplete.
+//!
+//! Both raise the time `forgotten`, and so do earlier releases and the SQL function `mark_restored`. Each expiry therefore notes the
+//! value that it has set, and any other value counts as a loss. The notes are the rows `expired N` and `lost N` of `versions`, with
+//! Unix microseconds, for the reasons that `history` gives.
+
+use std::time::Duration;
+
+use sqlx::{Row, postgres::PgRow};
+
+use super::database::Database;
+use crate::error::DatabaseError;
+
+const FORGOTTEN: &str = "(extract(epoch FROM forgotten) * 1000000)::bigint";
+
+/// Calls the function `expire`, and returns its result. Writes nothing while no record is due.
+pub(super) async fn expire(database: &Database, rows_max: i32) -> Result<PgRow, DatabaseError> {
+    let schema = &database.schema;
+    let is_due = format!("(SELECT min(check_at) <= now() FROM {schema}.records)");
+    let is_locked = "current_setting('rpcnet.is_locked') = '1'";
+
+    // The lock keeps a loss from happening between the two notes, where it would count as an expiry.
+    let statements = format!(
+        "SET LOCAL lock_timeout = '500ms'; \
+         SELECT set_config('rpcnet.is_locked', count(*)::text, true) \
+             FROM (SELECT FROM {schema}.record_store WHERE {is_due} FOR UPDATE SKIP LOCKED) locked; \
+         {}; \
+         SELECT set_config('rpcnet.expired', CASE WHEN {is_locked} THEN {schema}.expire({rows_max}) ELSE 0 END::text, true); \
+         {}; \
+         SELECT current_setting('rpcnet.expired')::integer",
+        note_sql(schema, "lost", is_locked),
+        note_sql(schema, "expired", is_locked),
+    );
+    database.run(&statements).await
+}
+
+/// `has_failed_over` is the SQL condition for a failover that has not raised `forgotten` yet.
+pub(super) async fn time_since_loss(
+    database: &Database,
+    has_failed_over: &str,
+) -> Result<Option<Duration>, DatabaseError> {
+    let schema = &database.schema;
+    let statement = format!(
+        "SELECT CASE WHEN {has_failed_over} THEN 0 ELSE (extract(epoch FROM clock_timestamp()) * 1000000)::bigint - \
+             CASE WHEN {} THEN (SELECT max(split_part(part, ' ', 2)::bigint) FROM {schema}.versions WHERE part LIKE 'lost %') \
+             ELSE {FORGOTTEN} END END \
+         FROM {schema}.record_store",
+        is_noted_sql(schema),
+    );
+
+    let micros: Option<i64> = database.run(&statement).await?.try_get(0)?;
+    Ok(micros.map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0))))
+}
+
+/// Returns the statement that replaces a note with `forgotten`, unless that value has a note.
+fn note_sql(schema: &str, name: &str, condition: &str) -> String {
+    format!(
+        "WITH added AS (INSERT INTO {schema}.versions SELECT '{name} ' || {FORGOTTEN}, 0 FROM {schema}.record_store \
+             WHERE {condition} AND NOT {} RETURNING part) \
+         DELETE FROM {schema}.versions WHERE part LIKE '{name} %' AND EXISTS (TABLE added)",
+        is_noted_sql(schema),
+    )
+}
+
+fn is_noted_sql(schema: &str) -> String {
+    format!(
+        "EXISTS (SELECT FROM {schema}.versions WHERE part IN ('expired ' || {FORGOTTEN}, 'lost ' || {FORGOTTEN}))"
+    )
+}

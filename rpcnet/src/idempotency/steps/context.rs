@@ -1,0 +1,169 @@
+//! The methods with which a handler runs its steps.
+
+use std::time::Duration;
+
+use serde::{Serialize, de::DeserializeOwned};
+use uuid::Uuid;
+
+use super::{clock::UnixTime, encoding, journal::CallId, open_step::OpenStep, statuses};
+use crate::{
+    base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status},
+    call::{Context, Failure, Response, nested_time::NestedCall},
+    codec::Codec,
+};
+
+/// The pauses between the calls of a step. They are few, because each call has its own attempts, and the outer caller retries too.
+const PAUSES: [Duration; 3] =
+    [Duration::from_millis(100), Duration::from_millis(300), Duration::from_millis(900)];
+
+impl Context {
+    /// Makes a nested call that takes effect once, however often and on whichever worker this handler runs for its request. The
+    /// method of the handler needs `#[rpc(on_unknown = "rerun")]`.
+    ///
+    /// The [store](crate::store) of this server keeps the responses in a journal while the request is retried. In a rerun, `call` gets
+    /// them from there, even if its arguments now differ. **After a whole window without a retry, the request counts as new**, unless
+    /// its caller [marks it](crate::CallOptions::first_sent_at).
+    ///
+    /// `call` gets the request id of the step, which follows from the caller, method and request id of the handler and from `name`.
+    /// It calls one keyed method with a generated client, or methods with `read` or `idempotent`. A server with authenticated clients
+    /// must list this worker in [`allow_steps`](crate::ServerBuilder::allow_steps). For other work, use [`record_step`](Self::record_step).
+    ///
+    /// ```
+    /// # use rpcnet::prelude::*;
+    /// # #[rpc_trait]
+    /// # trait Bank {
+    /// #     async fn pay(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
+    /// # }
+    /// async fn order(ctx: Context, bank: &BankClient) -> rpcnet::Result<u64> {
+    ///     Ok(ctx.step("pay", |id| bank.pay(id, 500)).await?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CallError::App`] if the called method has run and returned an error. Each rerun gets the same one from a keyed method.
+    ///
+    /// Each other error leaves the request incomplete, and so does dropping the future. Further steps and commits then fail, the result
+    /// of the handler is discarded, and its caller gets [`Reason::StepIncomplete`].
+    pub async fn step<T, E, F>(&self, name: &str, mut call: impl FnMut(Uuid) -> F) -> Result<T, CallError<E>>
+    where
+        F: Future<Output = Result<T, CallError<E>>>,
+    {
+        let step = OpenStep::start(self, name)?;
+
+        // Admission control must count the pauses as time in nested calls. It would otherwise lower the limit of the method.
+        let _nested = NestedCall::start();
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            let (result, calls) = step.attempt(&mut call).await;
+            let cause = match result {
+                Err(CallError::Status(status) | CallError::OutcomeUnknown(status)) => status,
+                _ if !calls.has_call => {
+                    let problem = "has made no call with a generated client in its own task; use `record_step` for other work";
+                    return Err(step
+                        .run()
+                        .fail(step.index, statuses::step_failed(name, problem), None)
+                        .into());
+                }
+                Err(_) if calls.was_rejected => Failure::not_executed_status(),
+                _ if calls.lacks_keyed_response => statuses::hidden_failure(),
+                response => {
+                    let error = response.is_err().then(|| calls.error.unwrap_or_default());
+                    step.run().finish_step(step.index, error);
+                    return response;
+                }
+            };
+            let has_withdrawn_call = step.run().restart_step(step.index);
+
+            // Only the calls of a generated client are known to be safe to repeat.
+            let retries = calls.has_call && is_worth_a_retry(&cause) && !self.is_draining();
+            let Some(pause) = pauses.next().filter(|_| retries) else {
+                let text =
+                    calls.error.filter(|_| calls.was_rejected).unwrap_or_else(|| cause.message().to_owned());
+                step.run().fail(step.index, statuses::step_incomplete(name, &cause), Some(text));
+                return Err(cause
+                    .with_executed(Executed::Unknown)
+                    .with_context(format_args!("step {name:?}"))
+                    .into());
+            };
+
+            // During an outage, a run spends most of its time in these pauses. A crash there must not leave the outcome unknown.
+            if has_withdrawn_call {
+                step.request().save(step.index).await?;
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Runs any future as a [step](Self::step), such as the reading of a clock, or a call to an outside provider. Its value is in the
+    /// journal when this method returns, and each rerun gets it from there.
+    ///
+    /// The future runs again only if no value was stored: after its error, after a crash, or if the results of the request exceed
+    /// 1 MiB. It has the same id in each run, so give that to a provider as the idempotency key. **Another `name` has another id.**
+    ///
+    /// ```
+    /// # use rpcnet::prelude::*;
+    /// # async fn post_charge(_: Uuid, _: u64) -> std::io::Result<Option<String>> { Ok(None) }
+    /// async fn order(ctx: Context) -> rpcnet::Result<String> {
+    ///     let receipt = ctx.record_step("charge", |id| async move { Ok(post_charge(id, 500).await?) }).await?;
+    ///     Ok(receipt.ok_or("the card was declined")?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// An error of the future counts as a passing failure with an unknown outcome, so return a final answer such as "declined" in
+    /// `Ok`. Each error leaves the request incomplete, and its caller gets [`Reason::StepIncomplete`].
+    pub async fn record_step<T, F>(&self, name: &str, run: impl FnOnce(Uuid) -> F) -> Result<T, Status>
+    where
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, AppError>>,
+    {
+        let step = OpenStep::start(self, name)?;
+        let fail = |status, cause| step.run().fail(step.index, status, Some(cause));
+        let unreadable = |error| {
+            fail(
+                statuses::step_failed(name, "has a value that does not fit its type in JSON"),
+                format!("{error}"),
+            )
+        };
+
+        let (index, recorded) = step.look_up(CallId::FUTURE, None)?;
+        let response = if let Some(response) = recorded {
+            response
+        } else {
+            step.run().start_effect(UnixTime::now(), step.index, index, None);
+            step.request().save(step.index).await?;
+            step.run().send(index);
+
+            let value = match step.attempt(run).await {
+                (Err(error), _) => {
+                    let error =
+                        Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());
+                    step.run().restart_step(step.index);
+                    return Err(fail(statuses::passing_error(name), encoding::error_text(None, &error)));
+                }
+                (_, calls) if calls.lacks_keyed_response => {
+                    return Err(fail(statuses::passing_error(name), statuses::hidden_failure().to_string()));
+                }
+                (Ok(value), _) => Codec::Json.encode(&value).map_err(unreadable)?,
+            };
+
+            let response = Response::new(ResponseKind::Ok, value);
+            step.record_response(index, None, &response);
+            step.request().save(step.index).await?;
+            response
+        };
+
+        // Also in the first run, so that all runs get the same value.
+        let value = Codec::Json.decode(&response.payload).map_err(unreadable)?;
+        step.run().finish_step(step.index, None);
+        Ok(value)
+    }
+}
+
+/// A retry would add to an overload, and a server with an incomplete step has retried it already.
+fn is_worth_a_retry(cause: &Status) -> bool {
+    cause.reason() != Reason::StepIncomplete
+        && matches!(cause.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Aborted | Code::Unknown)
+}

@@ -1,0 +1,92 @@
+//! The form of calls and results in a journal. Another version of the service must be able to read it.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::journal::{CallId, CallKind, Message};
+use crate::{
+    base::{Executed, MethodId, Reason, ResponseKind, Status},
+    call::{Request, Response},
+    codec::{Codec, Layout, named_to_json, original_message},
+    descriptor::{Idempotency, MethodLayout},
+    idempotency::values::StoredResponse,
+};
+
+/// The maximum size of the results in one journal, without the small ones.
+pub(super) const RESULTS_BYTES_MAX: usize = 1 << 20;
+
+/// A result up to this size is always recorded, so that a large read cannot displace the receipt of a charge.
+pub(super) const SMALL_RESULT_BYTES_MAX: usize = 1 << 10;
+
+/// The maximum size of recorded arguments. An upload must not go to the store too.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
+
+/// Identifies a call of the request `request_id`. Returns an error if a step must not repeat the call.
+pub(super) fn call_id(request_id: Uuid, request: &Request) -> Result<CallId, Status> {
+    let kind = match request.idempotency {
+        Idempotency::Read => CallKind::Read,
+        other if other.is_idempotent() => CallKind::Idempotent,
+        _ if request.request_id.is_some() => CallKind::Keyed,
+        _ => return Err(unrepeatable_call().with_context(&request.name)),
+    };
+
+    // As in the records of its server, a renamed method keeps its first name.
+    let first_name = request.layout.and_then(|layout| layout.descriptor.aliases.first());
+    let method = first_name.map_or(request.method, |name| MethodId::from_name(name));
+
+    let message = request.arguments().to_contiguous();
+    let canonical = request.layout.and_then(|layout| layout.arguments.canonical_message(&message));
+    let caller = request.options.get_on_behalf_of().map_or("", |caller| caller.name());
+    let parts = [caller.as_bytes(), canonical.as_deref().unwrap_or(&message)];
+
+    let arguments = parts.into_iter().fold(request_id, |hash, part| Uuid::new_v5(&hash, part));
+    Ok(CallId { kind, method: method.to_bits(), arguments })
+}
+
+pub(super) fn unrepeatable_call() -> Status {
+    let message = "a step can call one keyed method, and methods with `read` or `idempotent`";
+    Status::new(Reason::Unencodable, Executed::No, message)
+}
+
+/// Returns the arguments of a keyed call, unless they are too large.
+pub(super) fn message_of(request: &Request) -> Option<Message> {
+    let is_recorded = request.request_id.is_some() && request.payload.len() <= MESSAGE_BYTES_MAX;
+    is_recorded.then(|| Message {
+        fingerprint: request.fingerprint,
+        bytes: original_message(&request.payload).into_owned().into(),
+    })
+}
+
+/// Returns `None` for a stream, and for a result that is too large or has no form in JSON.
+pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response) -> Option<Bytes> {
+    if response.items.is_some() || response.payload.len() > RESULTS_BYTES_MAX {
+        return None;
+    }
+
+    let json = match Codec::of_message(&response.payload) {
+        Codec::Json => response.payload.clone(),
+        Codec::Named => named_to_json(&response.payload).ok()?,
+        Codec::Bincode => layout_of(method?, response).write_as_json(&response.payload).ok()?.freeze(),
+    };
+    Some(StoredResponse::new(&Response::new(response.kind, json)).to_bytes().into())
+}
+
+/// Returns `None` if this version of the method cannot read the response.
+pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) -> Option<Response> {
+    let response = StoredResponse::from_bytes(recorded)?.to_response();
+    let is_readable =
+        method.is_none_or(|method| layout_of(method, &response).write_as_json(&response.payload).is_ok());
+    is_readable.then_some(response)
+}
+
+/// Returns the error of a method for the log.
+pub(super) fn error_text(method: Option<&MethodLayout>, error: &Response) -> String {
+    // This runs the `Deserialize` of the user, which must not fail the call.
+    catch_unwind(AssertUnwindSafe(|| error.error_text(method))).unwrap_or_default()
+}
+
+fn layout_of<'a>(method: &'a MethodLayout, response: &Response) -> &'a Layout {
+    if response.kind == ResponseKind::Ok { &method.ok } else { &method.err }
+}

@@ -1,0 +1,305 @@
+//! The steps of a request, and their stored form. Pure.
+//!
+//! Each write is an *entry* in JSON, with the steps that have changed. For each step, the entry with the highest sequence number counts.
+//! A run reuses the indexes of the entries that no longer count, so an hour of retries does not grow a journal. It writes each index
+//! once, so a delayed write cannot replace a later one.
+//!
+//! Later releases must read these entries, and can add fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::clock::UnixTime;
+use crate::codec::{Codec, CodecError};
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    pub(super) header: Header,
+    /// In the order in which the runs have first reached them.
+    steps: Vec<Step>,
+    by_name: BTreeMap<String, usize>,
+    /// The steps that the next entry must have.
+    changed: BTreeSet<usize>,
+    free_indexes: Vec<u16>,
+    entry_count: usize,
+}
+
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Header {
+    /// The number of writes.
+    pub(super) sequence: u64,
+    pub(super) written_at: UnixTime,
+    pub(super) first_run_at: Option<UnixTime>,
+    /// From this time on, steps may have run without a write to the journal.
+    pub(super) gap_since: Option<UnixTime>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Step {
+    pub(super) name: String,
+    position: usize,
+    /// The position of the step before it, in the run that has first reached it.
+    follows: Option<usize>,
+    /// The sequence number at the start of the run that has first reached it. Steps of one run are not each other's former names.
+    pub(super) first_run: u64,
+    /// Whether the step was mistaken for the new name of another one.
+    pub(super) is_distinct: bool,
+    pub(super) calls: Vec<Call>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Call {
+    pub(super) id: CallId,
+    /// `Some` if the call may have taken effect.
+    pub(super) sent_at: Option<UnixTime>,
+    /// The last time at which its method has rejected it as not executed.
+    pub(super) rejected_at: Option<UnixTime>,
+    /// The arguments of a keyed call without a response. Its server replays it only for the same ones.
+    pub(super) message: Option<Message>,
+    /// In the form of `StoredResponse::to_bytes`.
+    pub(super) response: Option<Bytes>,
+}
+
+/// Equal for calls with the same method and arguments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct CallId {
+    pub(super) kind: CallKind,
+    pub(super) method: u64,
+    pub(super) arguments: Uuid,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum CallKind {
+    Read,
+    Idempotent,
+    Keyed,
+    /// The future of `Context::record_step`.
+    Future,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Message {
+    /// The version of the method that has encoded it.
+    pub(super) fingerprint: u32,
+    pub(super) bytes: Bytes,
+}
+
+/// The place of a call in its journal. It is valid for one run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CallIndex {
+    pub(super) step: usize,
+    call: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) index: u16,
+    header: Header,
+    steps: Vec<Step>,
+}
+
+impl Journal {
+    pub(super) fn decode(stored: &[impl AsRef<[u8]>]) -> Result<Self, CodecError> {
+        let entries = stored.iter().map(|bytes| Codec::Json.decode::<Entry>(bytes.as_ref()));
+        let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
+        let has_all = entries.iter().enumerate().all(|(index, entry)| usize::from(entry.index) == index);
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.header.sequence));
+
+        let mut journal = Self::default();
+        let mut steps = BTreeMap::new();
+        for (age, entry) in entries.into_iter().enumerate() {
+            let count = steps.len();
+            for step in entry.steps {
+                steps.entry(step.name.clone()).or_insert(step);
+            }
+
+            journal.entry_count = journal.entry_count.max(usize::from(entry.index) + 1);
+            if age == 0 {
+                journal.header = entry.header;
+            } else if steps.len() == count {
+                journal.free_indexes.push(entry.index);
+            }
+        }
+
+        journal.steps = steps.into_values().collect();
+        journal.steps.sort_by_key(|step| step.position);
+        journal.by_name = journal.steps.iter().map(|step| step.name.clone()).zip(0..).collect();
+        if !has_all {
+            journal.add_gap(journal.header.first_run_at.unwrap_or(UnixTime::BEFORE_ALL_RECORDS));
+        }
+        Ok(journal)
+    }
+
+    /// Returns whether a run has written the journal, or has tried to.
+    pub(super) fn exists(&self) -> bool {
+        self.header.sequence > 0
+    }
+
+    pub(super) fn add_gap(&mut self, since: UnixTime) {
+        for time in [&mut self.header.gap_since, &mut self.header.first_run_at] {
+            *time = Some(time.map_or(since, |earlier| earlier.min(since)));
+        }
+    }
+
+    pub(super) fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    pub(super) fn find_or_add_step(&mut self, name: &str, first_run: u64, follows: Option<usize>) -> usize {
+        *self.by_name.entry(name.to_owned()).or_insert_with(|| {
+            let position = self.steps.len();
+            self.steps.push(Step {
+                name: name.to_owned(),
+                position,
+                follows,
+                first_run,
+                is_distinct: false,
+                calls: Vec::new(),
+            });
+            self.changed.insert(position);
+            position
+        })
+    }
+
+    /// Returns the steps in the order of the handler. A step that new code has added stands directly after the one that it follows.
+    pub(super) fn order(&self) -> Vec<usize> {
+        let mut next = BTreeMap::new();
+        for (index, step) in self.steps.iter().enumerate() {
+            if let Some(displaced) = next.insert(step.follows.filter(|earlier| *earlier < index), index) {
+                next.insert(Some(index), displaced);
+            }
+        }
+        std::iter::successors(next.get(&None), |step| next.get(&Some(**step))).copied().collect()
+    }
+
+    pub(super) fn step_mut(&mut self, step: usize) -> &mut Step {
+        self.changed.insert(step);
+        &mut self.steps[step]
+    }
+
+    /// Returns the calls of a step that have a response, or may have taken effect.
+    pub(super) fn calls_of(&self, step: usize) -> impl Iterator<Item = (CallIndex, &Call)> + Clone {
+        let calls = self.steps[step].calls.iter().enumerate().filter(|(_, call)| call.is_recorded());
+        calls.map(move |(index, call)| (CallIndex { step, call: index }, call))
+    }
+
+    pub(super) fn add_call(&mut self, step: usize, id: CallId) -> CallIndex {
+        let calls = &mut self.steps[step].calls;
+        calls.push(Call { id, sent_at: None, rejected_at: None, message: None, response: None });
+        CallIndex { step, call: calls.len() - 1 }
+    }
+
+    pub(super) fn call(&self, index: CallIndex) -> &Call {
+        &self.steps[index.step].calls[index.call]
+    }
+
+    pub(super) fn call_mut(&mut self, index: CallIndex) -> &mut Call {
+        &mut self.step_mut(index.step).calls[index.call]
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// Returns the next entry, or `None` if all indexes are used. `unconfirmed` is the last one, if its write may have failed.
+    pub(super) fn next_entry(&mut self, now: UnixTime, unconfirmed: Option<Entry>) -> Option<Entry> {
+        let index = match unconfirmed {
+            Some(entry) => {
+                self.changed.extend(entry.steps.iter().map(|step| self.by_name[&step.name]));
+                entry.index
+            }
+            None => self.free_indexes.pop().or_else(|| self.new_index(now))?,
+        };
+
+        let changed = std::mem::take(&mut self.changed);
+        Some(self.entry_with(now, index, changed))
+    }
+
+    /// Returns the whole journal as one entry.
+    pub(super) fn single_entry(&mut self, now: UnixTime) -> Entry {
+        self.entry_with(now, 0, 0..self.steps.len())
+    }
+
+    fn new_index(&mut self, now: UnixTime) -> Option<u16> {
+        let index = u16::try_from(self.entry_count).ok()?;
+        self.entry_count += 1;
+        if index == u16::MAX {
+            self.add_gap(now);
+        }
+        Some(index)
+    }
+
+    fn entry_with(&mut self, now: UnixTime, index: u16, steps: impl IntoIterator<Item = usize>) -> Entry {
+        self.header.sequence += 1;
+        self.header.written_at = now;
+
+        let mut steps = Vec::from_iter(steps.into_iter().map(|step| self.steps[step].clone()));
+        steps.iter_mut().for_each(|step| step.calls.retain(Call::is_recorded));
+        Entry { index, header: self.header, steps }
+    }
+}
+
+impl Entry {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        Codec::Json.encode(self).expect("JSON supports the types of an entry").into()
+    }
+}
+
+impl Step {
+    pub(super) fn may_have_effect(&self) -> bool {
+        self.calls.iter().any(|call| call.sent_at.is_some())
+    }
+
+    pub(super) fn has_keyed_effect(&self) -> bool {
+        self.calls.iter().any(|call| call.sent_at.is_some() && call.id.kind == CallKind::Keyed)
+    }
+}
+
+impl Call {
+    fn is_recorded(&self) -> bool {
+        self.sent_at.is_some() || self.response.is_some()
+    }
+}
+
+impl CallId {
+    pub(super) const FUTURE: Self = Self { kind: CallKind::Future, method: 0, arguments: Uuid::nil() };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ENTRY: &str = r#"{"index":0,"header":{"sequence":1,"written_at":9,"first_run_at":5,"gap_since":null},"steps":[{"name":"charge",
+        "position":0,"follows":null,"first_run":0,"is_distinct":false,"calls":[{"id":{"kind":"Keyed","method":7,"arguments":
+        "00000000-0000-0000-0000-000000000008"},"sent_at":5,"rejected_at":6,"message":{"fingerprint":3,"bytes":{"$bytes":"AQ=="}},
+        "response":{"$bytes":"AAI="}}]}]}"#;
+
+    fn stored(json: &str) -> Vec<u8> {
+        [Codec::JSON_PREFIX, json.replace([' ', '\n'], "").as_bytes()].concat()
+    }
+
+    #[test]
+    fn the_format_of_an_entry_is_fixed_and_can_get_further_fields() {
+        let mut journal =
+            Journal::decode(&[stored(&ENTRY.replace(r#""sent_at""#, r#""later":[1],"sent_at""#))]).unwrap();
+
+        journal.header.sequence = 0;
+        assert_eq!(journal.single_entry(UnixTime(9)).encode(), stored(ENTRY));
+    }
+
+    #[test]
+    fn a_missing_entry_is_a_gap_since_the_first_run() {
+        let journal = Journal::decode(&[stored(&ENTRY.replace(r#""index":0"#, r#""index":1"#))]).unwrap();
+        assert_eq!(journal.header.gap_since, Some(UnixTime(5)));
+    }
+
+    #[test]
+    fn the_last_index_starts_a_gap() {
+        let mut journal = Journal { entry_count: u16::MAX.into(), ..Journal::default() };
+        assert_eq!(journal.next_entry(UnixTime(4), None).unwrap().header.gap_since, Some(UnixTime(4)));
+        assert!(journal.next_entry(UnixTime(5), None).is_none());
+    }
+}

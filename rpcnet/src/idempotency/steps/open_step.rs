@@ -1,0 +1,249 @@
+//! A step while its function runs. It replays the calls of generated clients, or records and sends them.
+
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use uuid::Uuid;
+
+use super::{
+    clock::UnixTime,
+    encoding,
+    journal::{CallId, CallIndex, CallKind},
+    request::RequestWithSteps,
+    run::{CallEnd, Run},
+    statuses,
+};
+use crate::{
+    base::{Executed, OnBehalfOf, ResponseKind, Status},
+    call::{
+        Context, Request, Response,
+        nested_outcome::Attempts,
+        step_call::{CallFuture, STEP, SendCall, StepCall, StepInvoker},
+    },
+    descriptor::MethodLayout,
+    idempotency::values::share_owner,
+};
+
+pub(super) struct OpenStep {
+    context: Context,
+    pub(super) index: usize,
+    pub(super) id: Uuid,
+    calls: Mutex<MadeCalls>,
+}
+
+/// The calls that the function of a step has made since its last start.
+#[derive(Debug, Default)]
+pub(super) struct MadeCalls {
+    pub(super) has_call: bool,
+    has_effect: bool,
+    has_keyed_call: bool,
+    pub(super) lacks_keyed_response: bool,
+    /// Whether a method has marked its error as not executed.
+    pub(super) was_rejected: bool,
+    /// The last error that a method has returned.
+    pub(super) error: Option<String>,
+}
+
+impl OpenStep {
+    pub(super) fn start(context: &Context, name: &str) -> Result<Arc<Self>, Status> {
+        let Some(request) = RequestWithSteps::of_handler(context) else {
+            return Err(statuses::step_failed(
+                name,
+                "needs a keyed method with `#[rpc(on_unknown = \"rerun\")]`",
+            ));
+        };
+
+        let index = request.steps.run.lock().start_step(name, request.has_committed())?;
+        let id = request.steps.key().step_id(name);
+        Ok(Arc::new(Self { context: context.clone(), index, id, calls: Mutex::default() }))
+    }
+
+    pub(super) fn request(&self) -> &RequestWithSteps {
+        RequestWithSteps::of_handler(&self.context).expect("`start` has found the request")
+    }
+
+    pub(super) fn run(&self) -> MutexGuard<'_, Run> {
+        self.request().steps.run.lock()
+    }
+
+    /// Runs the function of the step once.
+    pub(super) async fn attempt<F: Future>(
+        self: &Arc<Self>,
+        function: impl FnOnce(Uuid) -> F,
+    ) -> (F::Output, MadeCalls) {
+        let mut future = std::pin::pin!(STEP.scope(Some(self.clone()), async { function(self.id).await }));
+
+        let result = std::future::poll_fn(|cx| self.context.enter(|| future.as_mut().poll(cx))).await;
+        (result, std::mem::take(&mut *self.calls.lock()))
+    }
+
+    /// Returns the place of a call in the journal, and its recorded response.
+    pub(super) fn look_up(
+        &self,
+        id: CallId,
+        method: Option<&MethodLayout>,
+    ) -> Result<(CallIndex, Option<Response>), Status> {
+        let (steps, mut run) = (&self.request().steps, self.run());
+        let index = run.find_call(self.index, id)?;
+        let (name, call) = (run.name_of(self.index), run.journal.call(index));
+
+        if index.step != self.index {
+            steps.warn(name, "a step repeats the call of a step with another name, and counts as renamed");
+        } else if call.id != id && call.response.is_some() {
+            steps.warn(
+                name,
+                "a step has other arguments than in an earlier run, and gets the recorded result",
+            );
+        }
+        Ok((index, call.response.as_ref().and_then(|recorded| encoding::decode_response(method, recorded))))
+    }
+
+    pub(super) fn record_response(
+        &self,
+        index: CallIndex,
+        method: Option<&MethodLayout>,
+        response: &Response,
+    ) {
+        let recorded = encoding::encode_response(method, response);
+        self.run().end_call(index, CallEnd::Responded(response.kind, recorded));
+    }
+
+    async fn call(&self, mut request: Request, send: SendCall<'_>) -> Result<Response, Status> {
+        let id = self.add_call(&request)?;
+        let method = request.layout;
+
+        let (response, was_rejected) = match self.look_up(id, method)? {
+            (_, Some(recorded)) => (recorded, false),
+            (index, None) => {
+                if id.kind != CallKind::Read {
+                    self.start_effect(index, id, &mut request).await?;
+                }
+                self.send(index, request, send).await?
+            }
+        };
+
+        let mut calls = self.calls.lock();
+        calls.was_rejected |= was_rejected;
+        calls.lacks_keyed_response &= was_rejected || id.kind != CallKind::Keyed;
+        if response.kind != ResponseKind::Ok {
+            calls.error = Some(encoding::error_text(method, &response));
+        }
+        Ok(response)
+    }
+
+    /// Returns an error if a step must not make the call.
+    fn add_call(&self, request: &Request) -> Result<CallId, Status> {
+        let mut calls = self.calls.lock();
+        calls.has_call = true;
+
+        let id = encoding::call_id(self.request().steps.key().request_id, request)?;
+        if id.kind == CallKind::Keyed {
+            if std::mem::replace(&mut calls.has_keyed_call, true) {
+                return Err(encoding::unrepeatable_call().with_context(&request.name));
+            }
+            calls.lacks_keyed_response = true;
+        }
+        Ok(id)
+    }
+
+    async fn start_effect(&self, index: CallIndex, id: CallId, request: &mut Request) -> Result<(), Status> {
+        let first_sent_at =
+            self.run().start_effect(UnixTime::now(), self.index, index, encoding::message_of(request));
+        let is_first = !std::mem::replace(&mut self.calls.lock().has_effect, true);
+
+        if id.kind == CallKind::Keyed {
+            self.continue_keyed_call(index, id, first_sent_at, request);
+        }
+        // An entry has the whole step, so a write for each idempotent call of a loop would take quadratic time.
+        if id.kind == CallKind::Keyed || is_first {
+            self.request().save(self.index).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a keyed call the request id, the arguments and the age of its earlier attempts.
+    fn continue_keyed_call(
+        &self,
+        index: CallIndex,
+        id: CallId,
+        first_sent_at: Option<UnixTime>,
+        request: &mut Request,
+    ) {
+        let run = self.run();
+        request.request_id = Some(self.request().steps.key().step_id(run.name_of(index.step)));
+
+        let call = run.journal.call(index);
+        if let Some(message) = call
+            .message
+            .as_ref()
+            .filter(|message| call.id != id && message.fingerprint == request.fingerprint)
+        {
+            request.payload = message.bytes.clone();
+        }
+
+        let times =
+            first_sent_at.map(UnixTime::to_instant).into_iter().chain(request.options.get_first_sent_at());
+        if let Some(time) = times.min() {
+            request.options = std::mem::take(&mut request.options).first_sent_at(time);
+        }
+    }
+
+    /// Returns the response, and whether it is an error that its method has marked as not executed.
+    async fn send(
+        &self,
+        index: CallIndex,
+        mut request: Request,
+        send: SendCall<'_>,
+    ) -> Result<(Response, bool), Status> {
+        let caller = share_owner(self.request().steps.key().caller).unwrap_or_default();
+        let call = Arc::new(StepCall {
+            caller: OnBehalfOf::new(&caller[..caller.floor_char_boundary(OnBehalfOf::BYTES_MAX)]),
+            rejected_at: self.run().journal.call(index).rejected_at.map(UnixTime::to_instant),
+            attempts: Mutex::default(),
+        });
+        request.options.set_step(Arc::clone(&call));
+
+        let (method, sent_at) = (request.layout, UnixTime::now());
+        let may_have_run_before = self.run().send(index);
+        // The calls of a layer, such as that for a token, are not part of the step.
+        let result = STEP.scope(None, async { send(request).await }).await;
+
+        let Attempts { was_rejected, may_have_run } = *call.attempts.lock();
+        match result {
+            Ok(response) if response.kind == ResponseKind::Ok || !was_rejected => {
+                self.record_response(index, method, &response);
+                Ok((response, false))
+            }
+            failure => {
+                let may_have_run = may_have_run_before
+                    || may_have_run
+                    || failure.as_ref().is_err_and(|status| status.executed() != Executed::No);
+                self.run().end_call(
+                    index,
+                    CallEnd::Failed { may_have_run, rejected_at: was_rejected.then_some(sent_at) },
+                );
+                Ok((failure?, true))
+            }
+        }
+    }
+}
+
+impl StepInvoker for OpenStep {
+    fn invoke(self: Arc<Self>, request: Request, send: SendCall<'_>) -> CallFuture<'_> {
+        Box::pin(async move { self.call(request, send).await })
+    }
+}
+
+impl Drop for OpenStep {
+    /// Keeps further steps from starting if the handler drops this one.
+    fn drop(&mut self) {
+        let mut run = self.run();
+        if run.is_open(self.index) {
+            run.fail(
+                self.index,
+                statuses::request_incomplete("a step was dropped, as by a timeout or `try_join!`"),
+                None,
+            );
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! The start and the end of a run that can have steps.
+
+use std::{any::Any, collections::BTreeSet, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::sync::futures::Notified;
+use uuid::Uuid;
+
+use super::{
+    journal::Step,
+    local::LocalJournals,
+    run::Run,
+    statuses,
+    storage::{Storage, Writes},
+};
+use crate::{
+    base::{Code, Executed, MethodId, Reason, ResponseKind, Status, log_limit::warning_due},
+    call::{Context, KeyedExecution, MethodName, Response},
+    idempotency::{
+        interface::ClaimedRecord,
+        request::{RunningRequest, now},
+        values::{RequestKey, RequestOutcome, share_owner},
+    },
+    transport::Identity,
+    wire::truncate_text,
+};
+
+/// The target of the events. Applications name it in their filters, so it must not change.
+const TARGET: &str = "rpcnet::steps";
+
+/// The maximum length of a step's error in the log.
+const ERROR_BYTES_MAX: usize = 512;
+
+/// Logs an event with the fields that identify the request.
+macro_rules! log {
+    ($level:ident, $steps:expr, $($fields:tt)*) => {
+        tracing::$level!(
+            target: TARGET,
+            method = &*$steps.method_name,
+            caller = share_owner($steps.caller.as_ref()),
+            request_id = %$steps.request_id,
+            $($fields)*
+        )
+    };
+}
+
+/// A running request of a method that can have steps.
+#[derive(Debug)]
+pub(crate) struct RequestWithSteps {
+    pub(crate) request: RunningRequest,
+    pub(crate) steps: Box<Steps>,
+}
+
+/// The steps of one run of a handler.
+#[derive(Debug)]
+pub(crate) struct Steps {
+    caller: Option<Identity>,
+    method: MethodId,
+    method_name: MethodName,
+    request_id: Uuid,
+    local: Arc<LocalJournals>,
+    pub(super) run: Mutex<Run>,
+    writes: tokio::sync::Mutex<Writes>,
+}
+
+impl Steps {
+    pub(crate) fn new(
+        key: RequestKey<'_>,
+        method_name: &MethodName,
+        local: &Arc<LocalJournals>,
+    ) -> Box<Self> {
+        Box::new(Self {
+            caller: key.caller.cloned(),
+            method: key.method,
+            method_name: method_name.clone(),
+            request_id: key.request_id,
+            local: Arc::clone(local),
+            run: Mutex::default(),
+            writes: tokio::sync::Mutex::default(),
+        })
+    }
+
+    pub(super) fn key(&self) -> RequestKey<'_> {
+        RequestKey { caller: self.caller.as_ref(), method: self.method, request_id: self.request_id }
+    }
+
+    /// Reads the journal, before the handler of a rerun starts.
+    pub(crate) async fn load(context: &Context) -> Result<(), Status> {
+        let Some(request) = RequestWithSteps::of_handler(context) else { return Ok(()) };
+
+        let loaded = request.storage()?.load(context, &mut *request.steps.writes.lock().await).await;
+        loaded.map_err(|cause| request.steps.handle_storage_error(cause))
+    }
+
+    /// Returns whether this run or an earlier one can have reached a step.
+    pub(crate) fn are_used(context: &Context) -> bool {
+        RequestWithSteps::of_handler(context)
+            .is_some_and(|run| run.request.is_rerun || run.steps.run.lock().reached_steps().len() > 0)
+    }
+
+    /// Replaces the result of the handler with that of the call. Returns true if the result must not be recorded.
+    pub(crate) async fn end_run(context: &Context, result: &mut Result<Response, Status>) -> bool {
+        let Some(request) = RequestWithSteps::of_handler(context) else { return false };
+        let (steps, Ok(storage)) = (&request.steps, request.storage()) else { return false };
+
+        let writes = &mut *steps.writes.lock().await;
+        if !writes.has_begun && steps.run.lock().reached_steps().len() == 0 {
+            return false;
+        }
+
+        let verdict = result
+            .as_ref()
+            .map_err(Status::clone)
+            .and_then(|response| request.is_final(context, writes, response));
+        let is_finished = matches!(verdict, Ok(true));
+        if let Err(status) = verdict {
+            *result = Err(status);
+        }
+
+        if is_finished {
+            request.report_finished(&storage, writes);
+        } else {
+            steps.run.lock().interrupt();
+            request.report_unfinished(result.as_ref().err());
+        }
+        storage.close(writes, is_finished).await;
+        !is_finished
+    }
+
+    /// Warns that a rerun differs from the earlier runs.
+    pub(super) fn warn(&self, step: &str, message: &'static str) {
+        if let Some(suppressed) = warning_due(message, step) {
+            log!(warn, self, step, suppressed, "{message}");
+        }
+    }
+
+    /// Only the log gets the error of a database, which can contain addresses and user names.
+    fn handle_storage_error(&self, cause: Status) -> Status {
+        if cause.reason() != Reason::StoreUnavailable || cause.retry_after().is_some() {
+            return cause;
+        }
+        if let Some(suppressed) = warning_due("failed journal", "") {
+            log!(warn, self, error = cause.message(), suppressed, "cannot use the journal of a request");
+        }
+        cause.with_message("the journal of the steps is unavailable (the log of the server has the cause)")
+    }
+
+    /// Returns the steps that the run has left out, and whose names the journal lacks.
+    fn skipped_ids(&self, run: &Run, writes: &Writes) -> BTreeSet<Uuid> {
+        if writes.logged_only.is_empty() {
+            return BTreeSet::new();
+        }
+        &writes.logged_only - &run.reached_steps().map(|name| self.key().step_id(name)).collect()
+    }
+}
+
+impl RequestWithSteps {
+    pub(super) fn of_handler(context: &Context) -> Option<&Self> {
+        (context.running_request()? as &dyn Any).downcast_ref()
+    }
+
+    fn storage(&self) -> Result<Storage<'_>, Status> {
+        let Self { request, steps } = self;
+        let records = request
+            .records
+            .upgrade()
+            .ok_or_else(|| Status::new(Reason::Draining, Executed::No, "the server has stopped"))?;
+        Ok(Storage { records, local: &steps.local, key: steps.key(), request, run: &steps.run })
+    }
+
+    /// Stores the journal. After an error, the run has failed at `step`.
+    pub(super) async fn save(&self, step: usize) -> Result<(), Status> {
+        let saved = self.storage()?.save(&mut *self.steps.writes.lock().await).await;
+        saved.map_err(|cause| {
+            let cause = self.steps.handle_storage_error(cause);
+            self.steps.run.lock().fail(step, statuses::request_incomplete(cause.message()), None)
+        })
+    }
+
+    pub(super) fn has_committed(&self) -> bool {
+        let commit = self.request.store_record.as_ref().and_then(ClaimedRecord::reported_outcome);
+        matches!(commit, Some(RequestOutcome::Responded(_)))
+    }
+
+    /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
+    fn is_final(&self, context: &Context, writes: &Writes, response: &Response) -> Result<bool, Status> {
+        let run = self.steps.run.lock();
+        run.check_complete()?;
+        if response.kind == ResponseKind::Ok || self.has_committed() {
+            return Ok(true);
+        }
+
+        // The steps have changed data, so the request can be neither forgotten nor ended by a passing fault.
+        let extras = context.response_extras();
+        if extras.is_not_executed || extras.nested_failures.lacks_response {
+            return Err(statuses::request_incomplete("the method has failed after a step"));
+        }
+
+        let has_stopped_early = run.has_stopped_early()
+            || !self.steps.skipped_ids(&run, writes).is_empty()
+            || run.journal.header.gap_since.is_some() && run.reached_steps().len() == 0;
+        let problem = "the method has failed before a step that an earlier run began";
+
+        match run.last_error() {
+            Some((_, false)) if has_stopped_early => Err(statuses::request_failed(problem)),
+            _ if has_stopped_early => Err(statuses::request_incomplete(problem)),
+            Some((step, true)) if response.kind == ResponseKind::AppError && run.has_effect_besides(step) => {
+                // The journal of an outer request would record the error.
+                let is_step = self.steps.key().is_step();
+                if is_step { Err(statuses::passing_error(run.name_of(step))) } else { Ok(false) }
+            }
+            _ => Ok(true),
+        }
+    }
+
+    fn report_finished(&self, storage: &Storage<'_>, writes: &Writes) {
+        let (steps, run) = (&self.steps, self.steps.run.lock());
+        if !self.request.is_rerun {
+            return;
+        }
+        storage.records.unfinished.remove(self.request.record);
+        log!(info, steps, "a retry has finished a request");
+
+        let ids = steps.skipped_ids(&run, writes).into_iter().map(|id| id.to_string());
+        for step in run.skipped_effects().map(|step| step.name.clone()).chain(ids) {
+            log!(
+                warn,
+                steps,
+                step,
+                "a request has finished without a step that may have taken effect in an earlier run"
+            );
+        }
+    }
+
+    /// Logs each request with an effect at least once. `status` is `None` if the caller gets the error of the handler.
+    fn report_unfinished(&self, status: Option<&Status>) {
+        let (steps, run) = (&self.steps, self.steps.run.lock());
+        let has_effect =
+            run.journal.steps().iter().any(Step::may_have_effect) || run.journal.header.gap_since.is_some();
+        let is_stuck = status.is_some_and(|status| status.code() == Code::FailedPrecondition);
+
+        let records = self.request.records.upgrade();
+        let is_new = has_effect
+            && records.is_none_or(|records| {
+                records.unfinished.add(now(), self.request.record, &steps.method_name, is_stuck)
+            });
+        if !is_new && warning_due("unfinished request", &steps.method_name).is_none() {
+            return;
+        }
+
+        let step = run.cause().map(|cause| run.name_of(cause.step));
+        let error = run.cause().map(|cause| &*cause.text).or(status.map(Status::message));
+        let error = error.map(|text| truncate_text(text, ERROR_BYTES_MAX));
+        if is_stuck {
+            log!(error, steps, step, error, has_effect, "a step has failed, and a retry alone does not help");
+        } else {
+            log!(warn, steps, step, error, has_effect, "a request is unfinished until its caller retries it");
+        }
+    }
+}
+
+impl Drop for RequestWithSteps {
+    fn drop(&mut self) {
+        let writes = self.steps.writes.get_mut();
+        if writes.has_begun && !writes.has_ended {
+            self.report_unfinished(Some(&statuses::request_incomplete("the run was aborted")));
+        }
+    }
+}
+
+impl KeyedExecution for RequestWithSteps {
+    fn is_rerun(&self) -> bool {
+        self.request.is_rerun
+    }
+
+    fn has_attached_calls(&self) -> bool {
+        self.request.has_attached_calls()
+    }
+
+    fn attached_call_ended(&self) -> Notified<'_> {
+        self.request.attached_call_ended()
+    }
+
+    fn store_record(&self) -> Option<&dyn Any> {
+        self.request.store_record()
+    }
+
+    fn check_complete(&self) -> Result<(), Status> {
+        self.steps.run.lock().check_complete()
+    }
+}
