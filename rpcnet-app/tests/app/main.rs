@@ -10,6 +10,7 @@ mod gossip_keys;
 mod keys;
 mod method_limits;
 mod mistakes;
+mod orders;
 mod partitions;
 mod payments;
 mod platforms;

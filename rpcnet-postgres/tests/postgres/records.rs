@@ -2,7 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{CallOptions, Reason, prelude::Uuid, store::conformance::check_store};
+use rpcnet::{
+    CallOptions, Reason,
+    prelude::Uuid,
+    store::{JournalStore, conformance::check_store},
+};
 use rpcnet_postgres::{PostgresStore, sqlx::Executor, test_server::TestPostgres};
 
 use crate::bank::*;
@@ -162,5 +166,28 @@ async fn a_journal_disturbs_no_open_transaction_and_is_removed_only_after_its_re
 
         end_window();
         wait_until(&postgres, "count(*) = 0 FROM rpcnet.records WHERE state = 'journal'").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_restore_counts_as_a_loss_for_journals_and_an_expiry_does_not() {
+    let postgres = start_postgres();
+    let server = TestServer::start(&postgres.url()).await;
+    let hours_since_loss = async || server.store.time_since_loss().await.unwrap().unwrap().as_secs() / 3600;
+    let change = |statement: &str| {
+        postgres.sql(&format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {statement}"))
+    };
+
+    change("UPDATE rpcnet.record_store SET forgotten = now() - interval '2 hours'");
+    for hours in [2, 0] {
+        assert_eq!(hours_since_loss().await, hours);
+        change(
+            "INSERT INTO rpcnet.records SELECT id, id, id, 0, 0, now(), now(), '0', false, 'unknown', NULL FROM gen_random_uuid() id",
+        );
+        wait_until(&postgres, "count(*) = 0 FROM rpcnet.records").await;
+
+        assert_eq!(hours_since_loss().await, hours);
+        change("SELECT rpcnet.mark_restored()");
     }
 }

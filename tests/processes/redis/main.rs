@@ -4,6 +4,7 @@
 
 mod data_loss;
 mod deployments;
+mod orders;
 mod outages;
 mod payments;
 mod replicas;

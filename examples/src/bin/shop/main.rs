@@ -1,9 +1,10 @@
 //! A shop of seven processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and retries.
 
 mod carts;
+mod outbox;
 mod services;
 
-use std::{env, io, process::Stdio, time::Duration};
+use std::{env, io, process::Stdio, sync::Arc, time::Duration};
 
 use rpcnet::prelude::*;
 use rpcnet_app::App;
@@ -15,6 +16,7 @@ use tokio::{
 };
 
 use carts::{CartsClient, CartsServer, MemoryCarts};
+use outbox::Outbox;
 use services::{
     Cards, CheckoutClient, CheckoutServer, CurrencyClient, CurrencyServer, PaymentClient, PaymentServer,
     Rates, ShippingClient, ShippingServer, Till, Warehouse,
@@ -61,11 +63,12 @@ async fn fill_cart(web: &App) -> rpcnet::Result<()> {
 // ANCHOR_END: cart
 
 async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
-    let checkout = CheckoutClient::new(client.clone());
+    let outbox = Outbox { checkout: CheckoutClient::new(client.clone()), orders: Arc::default() };
+    tokio::spawn(outbox.clone().retry_periodically());
     let currency = CurrencyClient::new(client.clone());
 
     for cents in [PRICE, 900_000] {
-        let result = checkout.place(Uuid::new_v4(), cents).await;
+        let result = outbox.clone().place(Uuid::new_v4(), cents).await;
         println!("an order of {cents} cents: {}", result.unwrap_or_else(|error| error.to_string()));
     }
 
@@ -75,10 +78,10 @@ async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
 
     let mut calls = JoinSet::new();
     for (number, &id) in (0..).zip(&orders) {
-        let checkout = checkout.clone();
+        let outbox = outbox.clone();
         calls.spawn(async move {
             sleep(number * Duration::from_millis(50)).await;
-            checkout.place(id, PRICE).await
+            outbox.place(id, PRICE).await
         });
     }
     let (results, diagnosis) = tokio::join!(calls.join_all(), client.why("Checkout"));
@@ -87,10 +90,15 @@ async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
     println!("{} fail: {}", errors.len(), errors.first().ok_or("no order has failed")?);
     println!("\n$ rpcnet why Checkout\n{}", diagnosis.trim_end());
 
-    println!("\ncurrency is repaired, and the orders are retried with their request ids");
+    println!("\ncurrency is repaired, and the outbox job finishes the orders");
     currency.set_broken(false).await?;
+    while !outbox.orders.lock().await.is_empty() {
+        sleep(Duration::from_millis(100)).await;
+    }
+
+    // A customer who returns gets the recorded result.
     for &id in &orders {
-        checkout.place(id, PRICE).await?;
+        outbox.checkout.place(id, PRICE).await?;
     }
     println!("{} orders, {} charges", 1 + orders.len(), PaymentClient::new(client).count().await?);
     Ok(())

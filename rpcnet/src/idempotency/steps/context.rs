@@ -1,6 +1,6 @@
 //! The methods with which a handler runs its steps.
 
-use std::time::Duration;
+use std::{future::poll_fn, pin::pin, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -55,7 +55,10 @@ impl Context {
         let _nested = NestedCall::start();
         let mut pauses = PAUSES.into_iter();
         loop {
-            let (result, calls) = step.attempt(&mut call).await;
+            let mut future = pin!(async { call(step.id).await });
+            let result = poll_fn(|cx| step.enter(|| future.as_mut().poll(cx))).await;
+
+            let calls = step.take_calls();
             let cause = match result {
                 Err(CallError::Status(status) | CallError::OutcomeUnknown(status)) => status,
                 _ if !calls.has_call => {
@@ -136,7 +139,9 @@ impl Context {
             step.request().save(step.index).await?;
             step.run().send(index);
 
-            let value = match step.attempt(run).await {
+            let mut future = pin!(async { run(step.id).await });
+            let value = match (poll_fn(|cx| step.enter(|| future.as_mut().poll(cx))).await, step.take_calls())
+            {
                 (Err(error), _) => {
                     let error =
                         Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());

@@ -66,15 +66,13 @@ impl OpenStep {
         self.request().steps.run.lock()
     }
 
-    /// Runs the function of the step once.
-    pub(super) async fn attempt<F: Future>(
-        self: &Arc<Self>,
-        function: impl FnOnce(Uuid) -> F,
-    ) -> (F::Output, MadeCalls) {
-        let mut future = std::pin::pin!(STEP.scope(Some(self.clone()), async { function(self.id).await }));
+    /// Polls the function of the step. With a wrapper of its future, the compiler cannot prove `Send` for some closures of handlers.
+    pub(super) fn enter<T>(self: &Arc<Self>, poll: impl FnOnce() -> T) -> T {
+        STEP.sync_scope(Some(self.clone()), || self.context.enter(poll))
+    }
 
-        let result = std::future::poll_fn(|cx| self.context.enter(|| future.as_mut().poll(cx))).await;
-        (result, std::mem::take(&mut *self.calls.lock()))
+    pub(super) fn take_calls(&self) -> MadeCalls {
+        std::mem::take(&mut *self.calls.lock())
     }
 
     /// Returns the place of a call in the journal, and its recorded response.

@@ -1,4 +1,5 @@
-//! Steps, and the errors of other nested calls. The scenario `orders` of `resilience` tests steps in a cluster with faults.
+//! Steps, and the errors of other nested calls. The scenario `orders` of `resilience` tests steps in a cluster with faults, and
+//! `orders` in `rpcnet-app` tests their journals.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -11,7 +12,10 @@ use parking_lot::Mutex;
 use rpcnet::{
     AnyChannel, CacheLimits, Channel, Code, Executed, Identity, Reason, Server, ServerBuilder, Status,
     prelude::*,
-    store::{ClaimedRecord, RedbStore, RequestOutcome, StoredResponse},
+    store::{
+        Claim, ClaimResult, ClaimedRecord, RecordId, RecordStore, RedbStore, RequestOutcome, StoreFuture,
+        StoredResponse,
+    },
     transport::{BoxFuture, memory::MemoryNetwork},
 };
 use rpcnet_cluster::{
@@ -136,6 +140,47 @@ fn in_memory() -> ServerBuilder {
 fn with_store(store: &TestStore) -> ServerBuilder {
     Server::builder().store(store.clone())
 }
+
+/// A store of a user. Its servers read and write the log of steps, as those of release 0.2.3 do.
+#[derive(Debug)]
+struct WithoutJournals(TestStore);
+
+impl RecordStore for WithoutJournals {
+    fn secret(&self) -> [u8; 16] {
+        self.0.secret()
+    }
+
+    fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
+        self.0.claim(claim)
+    }
+
+    fn finish<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        outcome: &'a RequestOutcome,
+    ) -> StoreFuture<'a, ()> {
+        self.0.finish(record, fence, outcome)
+    }
+
+    fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
+        self.0.renew(record, fence)
+    }
+
+    fn renew_interval(&self) -> Option<Duration> {
+        self.0.renew_interval()
+    }
+}
+
+fn with_log(store: &TestStore) -> ServerBuilder {
+    Server::builder().store(WithoutJournals(store.clone()))
+}
+
+type Wiring = fn(&TestStore) -> ServerBuilder;
+
+/// The servers of two runs: with journals, with logs, in a rollback, and in an upgrade.
+const WIRINGS: [[Wiring; 2]; 4] =
+    [[with_store, with_store], [with_log, with_log], [with_store, with_log], [with_log, with_store]];
 
 fn tenant(name: &str) -> CallOptions {
     CallOptions::new().on_behalf_of(&Identity::new(name))
@@ -284,7 +329,7 @@ async fn each_outer_caller_has_its_own_steps_and_its_own_share() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_responses_of_other_requests_do_not_displace_the_log_of_steps() {
+async fn the_responses_of_other_requests_do_not_displace_a_journal() {
     let directory = tempfile::tempdir().unwrap();
     let mut limits = CacheLimits::default();
     limits.bytes_max = 4_000;
@@ -309,14 +354,14 @@ async fn the_responses_of_other_requests_do_not_displace_the_log_of_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_with_other_arguments_does_not_run() {
+async fn a_step_with_other_arguments_is_replayed() {
     let bank = Bank::default();
     let shop = checkout(in_memory(), bank.local(in_memory()), |ctx, payments| async move {
         ctx.step("goods", |id| payments.charge(id, if ctx.is_rerun() { 2 } else { 1 })).await?;
-        Err(ctx.not_executed("the database is away".into()))
+        if ctx.is_rerun() { Ok(()) } else { Err(ctx.not_executed("the database is away".into())) }
     });
     assert_needs_retry(shop.place(ID).await);
-    assert_incomplete(shop.place(ID).await, Code::FailedPrecondition, "has other arguments");
+    shop.place(ID).await.unwrap();
     assert_eq!(bank.charges(), [1]);
 }
 
@@ -324,7 +369,7 @@ async fn a_step_with_other_arguments_does_not_run() {
 async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_marked_retry() {
     let (bank, of_shop, of_bank) = (Bank::failing(&[2; 4]), TestStore::new("shop"), TestStore::new("bank"));
     let [first, second] =
-        [(); 2].map(|()| checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps));
+        [(); 2].map(|()| checkout(with_log(&of_shop), bank.local(with_store(&of_bank)), two_steps));
     let as_retry = CallOptions::new().first_sent_at(tokio::time::Instant::now().into_std());
 
     assert_needs_retry(first.place(ID).await);
@@ -339,26 +384,28 @@ async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_m
 
 #[tokio::test(start_paused = true)]
 async fn an_unmarked_retry_after_a_crash_does_not_repeat_a_step_whose_record_has_expired() {
-    for (window, charges) in [(10 * SECOND, &[1][..]), (100 * SECOND, &[1, 2])] {
-        let (bank, of_shop, of_bank) = (Bank::default(), TestStore::new("shop"), TestStore::new("bank"));
-        crash_after_first_step(&of_shop, bank.local(with_store(&of_bank))).await;
-        sleep(60 * SECOND).await;
-        of_bank.set_window(window);
+    for [first, later] in WIRINGS {
+        for (window, charges) in [(10 * SECOND, &[1][..]), (100 * SECOND, &[1, 2])] {
+            let (bank, of_shop, of_bank) = (Bank::default(), TestStore::new("shop"), TestStore::new("bank"));
+            crash_after_first_step(first, &of_shop, bank.local(with_store(&of_bank))).await;
+            sleep(60 * SECOND).await;
+            of_bank.set_window(window);
 
-        let result =
-            checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps).place(ID).await;
-        assert_eq!(bank.charges(), charges);
-        if charges == [1] {
-            assert_incomplete(result, Code::FailedPrecondition, "its record is gone");
+            let result =
+                checkout(later(&of_shop), bank.local(with_store(&of_bank)), two_steps).place(ID).await;
+            assert_eq!(bank.charges(), charges);
+            if charges == [1] {
+                assert_incomplete(result, Code::FailedPrecondition, "its record is gone");
+            }
         }
     }
 }
 
-async fn crash_after_first_step(store: &TestStore, payments: Payments) {
+async fn crash_after_first_step(wiring: Wiring, store: &TestStore, payments: Payments) {
     let cluster = TestCluster::new(1);
     let connection = store.connect(&cluster, "shop");
     let process = cluster.node("shop").start().await;
-    let shop = checkout(with_store(&connection), payments, |ctx, payments| async move {
+    let shop = checkout(wiring(&connection), payments, |ctx, payments| async move {
         ctx.step("goods", |id| payments.charge(id, 1)).await?;
         std::future::pending().await
     });
@@ -369,20 +416,23 @@ async fn crash_after_first_step(store: &TestStore, payments: Payments) {
 
 #[tokio::test(start_paused = true)]
 async fn unmarked_retries_do_not_repeat_a_step_after_the_store_was_full() {
-    let (bank, store) = (Bank::failing(&[2; 99]), TestStore::new("shop"));
-    store.set_window(60 * SECOND);
-    for round in 0..10 {
-        let shop = checkout(with_store(&store), bank.local(with_store(&store)), two_steps);
-        shop.place(ID).await.unwrap_err();
+    for [first, later] in WIRINGS {
+        let (bank, store) = (Bank::failing(&[2; 99]), TestStore::new("shop"));
+        store.set_window(60 * SECOND);
+        for round in 0..10 {
+            let wiring = if round < 7 { first } else { later };
+            let shop = checkout(wiring(&store), bank.local(with_store(&store)), two_steps);
+            shop.place(ID).await.unwrap_err();
 
-        store.set_full(round < 6);
-        sleep(20 * SECOND).await;
+            store.set_full(round < 6);
+            sleep(20 * SECOND).await;
+        }
+        assert_eq!(bank.charges(), [1]);
     }
-    assert_eq!(bank.charges(), [1]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_write_of_the_step_log_counts_as_an_error_of_the_store() {
+async fn a_failed_write_of_a_journal_counts_as_an_error_of_the_store() {
     let store = TestStore::new("shop");
     let payments = Bank::default().local(in_memory());
     let breaking = store.clone();
@@ -407,49 +457,74 @@ async fn a_failed_write_of_the_step_log_counts_as_an_error_of_the_store() {
 
 #[tokio::test(start_paused = true)]
 async fn unmarked_retries_on_new_replicas_during_a_long_outage_do_not_repeat_a_step() {
-    let (bank, store) = (Bank::failing(&[2; 99]), TestStore::new("shop"));
-    store.set_window(60 * SECOND);
-    for _ in 0..10 {
-        let shop = checkout(with_store(&store), bank.local(with_store(&store)), two_steps);
-        assert_eq!(shop.place(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
-        sleep(20 * SECOND).await;
+    for [first, later] in WIRINGS {
+        let (bank, store) = (Bank::failing(&[2; 99]), TestStore::new("shop"));
+        store.set_window(60 * SECOND);
+        for round in 0..10 {
+            let wiring = if round < 7 { first } else { later };
+            let shop = checkout(wiring(&store), bank.local(with_store(&store)), two_steps);
+            assert_eq!(shop.place(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+            sleep(20 * SECOND).await;
+        }
+        assert_eq!(bank.charges(), [1]);
     }
-    assert_eq!(bank.charges(), [1]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rerun_of_a_request_that_has_reached_no_step_runs_all_steps() {
-    let (bank, store) = (Bank::default(), TestStore::new("shop"));
-    let payments = bank.local(with_store(&store));
-    let broken = checkout(with_store(&store), payments.clone(), |_, _| async { panic!("a bug") });
-    for _ in 0..2 {
-        broken.place(ID).await.unwrap_err();
-    }
+    for [first, later] in WIRINGS {
+        let (bank, store) = (Bank::default(), TestStore::new("shop"));
+        let payments = bank.local(with_store(&store));
+        let broken = checkout(first(&store), payments.clone(), |_, _| async { panic!("a bug") });
+        for _ in 0..2 {
+            broken.place(ID).await.unwrap_err();
+        }
 
-    checkout(with_store(&store), payments, two_steps).place(ID).await.unwrap();
-    assert_eq!(bank.charges(), [1, 2]);
+        checkout(later(&store), payments, two_steps).place(ID).await.unwrap();
+        assert_eq!(bank.charges(), [1, 2]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rerun_on_another_replica_that_skips_a_step_has_no_result() {
-    let (bank, store) = (Bank::default(), TestStore::new("shop"));
-    let payments = || bank.local(with_store(&store));
+async fn a_rerun_on_another_replica_that_fails_before_a_step_has_no_result() {
+    for [first, later] in WIRINGS {
+        let (bank, store) = (Bank::default(), TestStore::new("shop"));
+        let payments = || bank.local(with_store(&store));
 
-    crash_after_first_step(&store, payments()).await;
-    let skips_first = checkout(with_store(&store), payments(), |_, _| async { Err("out of stock".into()) });
-    assert_needs_retry(skips_first.place(ID).await);
+        crash_after_first_step(first, &store, payments()).await;
+        let skips_first = checkout(later(&store), payments(), |_, _| async { Err("out of stock".into()) });
+        assert_needs_retry(skips_first.place(ID).await);
 
-    let fails_late = checkout(with_store(&store), payments(), |ctx, payments| async move {
-        two_steps(ctx.clone(), payments).await?;
-        Err(ctx.not_executed("the database is away".into()))
+        let fails_late = checkout(first(&store), payments(), |ctx, payments| async move {
+            two_steps(ctx.clone(), payments).await?;
+            Err(ctx.not_executed("the database is away".into()))
+        });
+        let skips_second = checkout(later(&store), payments(), |ctx, payments| async move {
+            ctx.step("goods", |id| payments.charge(id, 1)).await?;
+            Err("out of stock".into())
+        });
+        assert_needs_retry(fails_late.place(ID).await);
+        assert_needs_retry(skips_second.place(ID).await);
+
+        checkout(later(&store), payments(), two_steps).place(ID).await.unwrap();
+        assert_eq!(bank.charges(), [1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_of_a_server_without_journals_is_not_repeated_although_the_journal_lacks_it() {
+    let (bank, of_shop, of_bank) = (Bank::failing(&[2; 4]), TestStore::new("shop"), TestStore::new("bank"));
+    let [new, old] = [with_store, with_log].map(|wiring| {
+        checkout(wiring(&of_shop), bank.local(with_store(&of_bank)), |ctx, payments| async move {
+            two_steps(ctx.clone(), payments).await?;
+            Err(ctx.not_executed("the database is away".into()))
+        })
     });
-    let skips_second = checkout(with_store(&store), payments(), |ctx, payments| async move {
-        Ok(ctx.step("goods", |id| payments.charge(id, 1)).await?)
-    });
-    assert_needs_retry(fails_late.place(ID).await);
-    assert_needs_retry(skips_second.place(ID).await);
+    assert_needs_retry(new.place(ID).await);
+    assert_needs_retry(old.place(ID).await);
 
-    checkout(with_store(&store), payments(), two_steps).place(ID).await.unwrap();
+    of_bank.lose_records();
+    assert_incomplete(new.place(ID).await, Code::FailedPrecondition, "its record is gone");
     assert_eq!(bank.charges(), [1, 2]);
 }
 
@@ -492,7 +567,7 @@ async fn a_step_does_not_run_again_after_its_record_in_memory_is_lost() {
         let client = ResilientClient::new(banks[index].registry())
             .select(&format!("name=bank-{}", index + 1))
             .unwrap();
-        checkout(with_store(&store), PaymentClient::new(AnyChannel::new(client)), two_steps)
+        checkout(with_log(&store), PaymentClient::new(AnyChannel::new(client)), two_steps)
     });
 
     assert_needs_retry(first.place(ID).await);

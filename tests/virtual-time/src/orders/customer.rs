@@ -12,7 +12,10 @@ use crate::Metric;
 /// The customers have their own identities, and use the same request ids.
 pub const CUSTOMERS: u32 = 2;
 
-/// Longer than all faults.
+/// The pause between two retries grows up to this time, which is well within the window.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The time after the end of an outage in which an order must finish. Longer than all other faults.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// An order with its result.
@@ -25,7 +28,7 @@ pub struct Order {
 }
 
 /// Retries until the method responds. The clients belong to the customers in turn, and each retry uses the next one of its customer.
-pub async fn place(clients: &[ResilientClient], number: u32) -> Order {
+pub async fn place(clients: &[ResilientClient], number: u32, outage: Duration) -> Order {
     let request_id = Uuid::from_u128(u128::from(1 + number / CUSTOMERS));
     let started_at = Instant::now();
     let (mut retries, mut was_incomplete) = (0, false);
@@ -35,13 +38,15 @@ pub async fn place(clients: &[ResilientClient], number: u32) -> Order {
         let result = CheckoutClient::new(client.clone()).place(request_id, number).await;
 
         match result.as_ref().err().and_then(CallError::reason) {
-            Some(reason) if started_at.elapsed() < PATIENCE => {
+            Some(reason) if started_at.elapsed() < outage + PATIENCE => {
                 was_incomplete |= reason == Reason::StepIncomplete;
             }
             _ => return Order { retries, was_incomplete, ..Order::new(number, result) },
         }
         retries += 1;
-        sleep(Duration::from_secs(1)).await;
+        let elapsed = started_at.elapsed();
+        let pause = (elapsed / 4).min(outage.saturating_sub(elapsed));
+        sleep(pause.clamp(Duration::from_secs(1), PAUSE_MAX)).await;
     }
 }
 
@@ -60,16 +65,19 @@ impl Order {
         if !self.is_unfinished() {
             return self;
         }
-        let Self { result, retries, .. } = place(clients, self.number).await;
+        let Self { result, retries, .. } = place(clients, self.number, Duration::ZERO).await;
         Self { result, retries: self.retries + retries, was_postponed: true, ..self }
     }
 
     /// Describes the order unless it has the right response and one row per tier, or none if its card is declined.
     pub fn violation(&self, rows: &[Row]) -> Option<Violation> {
         let Self { number, result, .. } = self;
-        let expected = TIERS.map(|tier| Row { tier: tier.to_owned(), order: *number, charge: *number });
         let mut found = Vec::from_iter(rows.iter().filter(|row| row.order == *number).cloned());
         found.sort();
+
+        let cents = found.first().map_or(0, |row| row.cents);
+        let expected =
+            TIERS.map(|tier| Row { tier: tier.to_owned(), order: *number, charge: *number, cents });
 
         let is_right = match result {
             Ok(row) => *row == expected[0] && found == expected,

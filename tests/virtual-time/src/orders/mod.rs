@@ -1,6 +1,6 @@
 //! A shop whose checkout charges and ships in steps. Each order must have exactly one charge, and each charge one order.
 //!
-//! The program `resilience` runs it in virtual time, and `faults` as real processes with PostgreSQL.
+//! The program `resilience` runs it in virtual time, and `faults` as real processes with PostgreSQL and with Redis.
 
 pub mod customer;
 pub mod services;

@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::{prelude::*, store::RecordStore};
+use rpcnet::prelude::*;
 use rpcnet_app::{App, AppBuilder, StartError};
 use rpcnet_cluster::ResilientClient;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The services of the shop, in the order of their calls.
 pub const TIERS: [&str; 3] = ["checkout", "payment", "shipping"];
@@ -54,6 +54,8 @@ pub struct Row {
     pub order: u32,
     /// The order for which the card was charged.
     pub charge: u32,
+    /// The price, which changes over time. All rows of an order must have the same one.
+    pub cents: u32,
 }
 
 /// Stores the rows.
@@ -75,30 +77,57 @@ pub(super) trait Checkout {
 #[rpc_trait]
 trait Payment {
     #[rpc(on_unknown = "rerun")]
-    async fn charge(&self, ctx: Context, request_id: Uuid, order: u32) -> Result<Row, ShopError>;
+    async fn charge(
+        &self,
+        ctx: Context,
+        request_id: Uuid,
+        order: u32,
+        cents: u32,
+        time: u32,
+    ) -> Result<Row, ShopError>;
+
+    #[rpc(read)]
+    async fn price(&self) -> Result<u32, ShopError>;
+
+    #[rpc(idempotent)]
+    async fn set_note(&self, order: u32, note: String) -> Result<(), ShopError>;
 }
 
 #[rpc_trait]
 trait Shipping {
     #[rpc(on_unknown = "rerun")]
-    async fn ship(&self, ctx: Context, request_id: Uuid, order: u32, charge: u32) -> Result<Row, ShopError>;
+    async fn ship(
+        &self,
+        ctx: Context,
+        request_id: Uuid,
+        order: u32,
+        charge: u32,
+        cents: u32,
+    ) -> Result<Row, ShopError>;
 }
 
 struct Handler<D> {
     tier: String,
+    /// Selects the steps of checkout. Each worker has another version than the one before it.
+    version: u32,
+    started_at: Instant,
     database: D,
     client: ResilientClient,
     is_broken: Arc<AtomicBool>,
 }
 
 impl<D: Database> Handler<D> {
-    async fn write(&self, ctx: &Context, order: u32, charge: u32) -> Result<Row, ShopError> {
+    fn clock(&self) -> u32 {
+        self.started_at.elapsed().as_millis() as u32
+    }
+
+    async fn write(&self, ctx: &Context, order: u32, charge: u32, cents: u32) -> Result<Row, ShopError> {
         sleep(WORK).await;
         if self.is_broken.load(Relaxed) {
             return Err(ctx.not_executed(ShopError::Failed(format!("{} is broken", self.tier))));
         }
 
-        let row = self.database.commit(ctx, Row { tier: self.tier.clone(), order, charge }).await?;
+        let row = self.database.commit(ctx, Row { tier: self.tier.clone(), order, charge, cents }).await?;
         sleep(WORK).await;
         Ok(row)
     }
@@ -109,37 +138,103 @@ impl<D: Database> Checkout for Handler<D> {
         let payment = PaymentClient::new(self.client.clone());
         let shipping = ShippingClient::new(self.client.clone());
 
-        let charge = ctx.step("charge", |id| payment.charge(id, order)).await?.charge;
-        ctx.step("ship", |id| shipping.ship(id, order, charge)).await?;
-        self.write(&ctx, order, charge).await
+        let note = |name: String| {
+            let (ctx, payment) = (&ctx, &payment);
+            async move { ctx.step(&name, |_| payment.set_note(order, name.clone())).await }
+        };
+
+        let cents = ctx.step(["price", "quote"][self.version as usize / 2], |_| payment.price()).await?;
+        for item in 0..order % 3 {
+            note(format!("item {item}")).await?;
+        }
+        if self.version % 2 == 1 {
+            note("fraud check".into()).await?;
+        }
+
+        // Only equal arguments show that a step was renamed.
+        let Row { charge, .. } = if order % 4 < 2 {
+            ctx.step("charge", |id| payment.charge(id, order, cents, self.clock())).await?
+        } else {
+            let time =
+                ctx.record_step("time", |_| async { Ok(self.clock()) }).await.map_err(ShopError::failed)?;
+            ctx.step(["charge", "pay"][self.version as usize % 2], |id| {
+                payment.charge(id, order, cents, time)
+            })
+            .await?
+        };
+
+        let (ship, invoice) =
+            (ctx.step("ship", |id| shipping.ship(id, order, charge, cents)), note("invoice".into()));
+        match self.version {
+            0 => {
+                ship.await?;
+                invoice.await?;
+            }
+            1 => {
+                invoice.await?;
+                ship.await?;
+            }
+            _ => {
+                let (shipped, invoiced) = tokio::join!(ship, invoice);
+                shipped.and(invoiced)?;
+            }
+        }
+        self.write(&ctx, order, charge, cents).await
     }
 }
 
 impl<D: Database> Payment for Handler<D> {
-    async fn charge(&self, ctx: Context, _: Uuid, order: u32) -> Result<Row, ShopError> {
-        if is_declined(order) { Err(ShopError::Declined) } else { self.write(&ctx, order, order).await }
+    async fn charge(
+        &self,
+        ctx: Context,
+        _: Uuid,
+        order: u32,
+        cents: u32,
+        _time: u32,
+    ) -> Result<Row, ShopError> {
+        if is_declined(order) {
+            Err(ShopError::Declined)
+        } else {
+            self.write(&ctx, order, order, cents).await
+        }
+    }
+
+    async fn price(&self) -> Result<u32, ShopError> {
+        Ok(self.clock())
+    }
+
+    async fn set_note(&self, _: u32, _: String) -> Result<(), ShopError> {
+        Ok(())
     }
 }
 
 impl<D: Database> Shipping for Handler<D> {
-    async fn ship(&self, ctx: Context, _: Uuid, order: u32, charge: u32) -> Result<Row, ShopError> {
-        self.write(&ctx, order, charge).await
+    async fn ship(
+        &self,
+        ctx: Context,
+        _: Uuid,
+        order: u32,
+        charge: u32,
+        cents: u32,
+    ) -> Result<Row, ShopError> {
+        self.write(&ctx, order, charge, cents).await
     }
 }
 
 /// Returns the app of the tier in the label, such as `payment-2`.
 pub async fn wire(
     settings: AppBuilder,
-    store: impl RecordStore,
     database: impl Database,
     is_broken: Arc<AtomicBool>,
 ) -> Result<App, StartError> {
-    let settings =
-        settings.with_server(|server| server.store(store).allow_steps(["spiffe://shop/checkout/*"]));
+    let settings = settings.with_server(|server| server.allow_steps(["spiffe://shop/checkout/*"]));
     let app = Box::pin(settings.bind()).await?;
 
-    let tier = app.label().split('-').next().unwrap_or_default().to_owned();
-    let handler = Handler { tier, database, client: app.client(), is_broken };
+    let label = app.label();
+    let (tier, number) = label.split_once('-').unwrap_or_default();
+    let (tier, version) = (tier.to_owned(), number.parse().unwrap_or(0) % 4);
+    let handler =
+        Handler { tier, version, started_at: Instant::now(), database, client: app.client(), is_broken };
     let app = match &*handler.tier {
         "checkout" => app.service(CheckoutServer::new(handler)),
         "payment" => app.service(PaymentServer::new(handler)),

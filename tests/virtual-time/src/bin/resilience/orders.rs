@@ -32,6 +32,63 @@ const BUSY_MILLIS: u64 = 400;
 /// Longer than the timeout of a call.
 const FAULT_MILLIS_MAX: u64 = 15_000;
 
+/// One in this many shops has an outage of a whole tier. They take most of the time of a run.
+const SHOPS_PER_OUTAGE: u8 = 8;
+const OUTAGE_MAX: Duration = Duration::from_secs(3600);
+
+const CHECKOUT: usize = 0;
+
+/// The faults and the stores of one shop.
+struct Shop {
+    cluster: TestCluster,
+    /// The store of each tier, or `None` for records in memory.
+    stores: [Option<TestStore>; TIERS.len()],
+    rows: Arc<Mutex<Vec<Row>>>,
+    outage: Option<Outage>,
+}
+
+#[derive(Clone, Copy)]
+struct Outage {
+    tier: usize,
+    duration: Duration,
+    /// Whether the workers are gone. Otherwise their handlers reject each call.
+    is_down: bool,
+}
+
+impl Shop {
+    fn draw(cluster: &TestCluster, random: &mut Rng) -> Self {
+        let mut stores =
+            TIERS.map(|tier| Some(if random.bool() { cluster.store() } else { TestStore::new(tier) }));
+        if random.u8(..4) == 0 {
+            stores[random.usize(1..TIERS.len())] = None;
+        }
+
+        let outage = (random.u8(..SHOPS_PER_OUTAGE) == 0).then(|| {
+            let tier = random.usize(1..TIERS.len());
+            Outage {
+                tier,
+                duration: OUTAGE_MAX.mul_f64(random.f64().powi(2)),
+                is_down: stores[tier].is_some() && random.bool(),
+            }
+        });
+
+        // Only the record of a step shows whether it has run before the crash of its worker. All other windows stay at 5 min.
+        if let Some(Outage { tier, is_down: true, .. }) = outage {
+            stores[tier].insert(TestStore::new(TIERS[tier])).set_window(2 * OUTAGE_MAX);
+        }
+        Self { cluster: cluster.clone(), stores, rows: Arc::default(), outage }
+    }
+
+    fn outage_duration(&self) -> Duration {
+        self.outage.map_or(Duration::ZERO, |outage| outage.duration)
+    }
+
+    /// A crash or a pause at either end of a step needs a shared store at the called tier.
+    fn may_crash(&self, tier: usize) -> bool {
+        if tier == CHECKOUT { self.stores.iter().all(Option::is_some) } else { self.stores[tier].is_some() }
+    }
+}
+
 /// Runs the seeds on all cores.
 pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
     let run = |&seed: &u64| {
@@ -44,7 +101,7 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
 
     Report {
         setup: format!(
-            "3 tiers of {REPLICAS} apps with their own identities, which are killed, drained, paused or broken"
+            "3 tiers of {REPLICAS} apps with their own identities, which are killed, drained, paused or broken; outages of a tier last up to an hour"
         ),
         reference: "none published",
         metrics: customer::metrics(&Vec::from_iter(orders.into_iter().flatten()), &violations.concat()),
@@ -54,12 +111,12 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
 async fn run_shop(seed: u64) -> (Vec<Order>, Vec<Violation>) {
     let mut random = Rng::with_seed(seed);
     let cluster = TestCluster::new(seed);
-    let database = ShopDatabase { records: cluster.store(), rows: Arc::default() };
+    let shop = Shop::draw(&cluster, &mut random);
     cluster.network().set_latency(Duration::from_millis(random.u64(0..5)));
 
     let mut workers = Vec::new();
     for number in 0..TIERS.len() * REPLICAS {
-        workers.push(Worker::start(&cluster, &database, number).await);
+        workers.push(Worker::start(&shop, number).await);
     }
     cluster.converged().await;
 
@@ -72,11 +129,10 @@ async fn run_shop(seed: u64) -> (Vec<Order>, Vec<Violation>) {
         );
     }
 
-    let faults =
-        join_all(workers.into_iter().map(|worker| worker.suffer_fault(cluster.clone(), random.fork())));
+    let faults = join_all(workers.into_iter().map(|worker| worker.suffer_faults(&shop, random.fork())));
     let place = async |number, delay| {
         sleep(Duration::from_millis(delay)).await;
-        customer::place(&clients, number).await
+        customer::place(&clients, number, shop.outage_duration()).await
     };
     let orders = join_all((0..ORDERS).map(|number| place(number, random.u64(..BUSY_MILLIS))));
     let (orders, _) = tokio::join!(orders, faults);
@@ -84,7 +140,7 @@ async fn run_shop(seed: u64) -> (Vec<Order>, Vec<Violation>) {
     // The last paused worker continues its calls.
     sleep(Duration::from_millis(BUSY_MILLIS)).await;
 
-    let rows = database.rows.lock().clone();
+    let rows = shop.rows.lock().clone();
     let violations = orders.iter().filter_map(|order| order.violation(&rows));
     let violations = violations
         .map(|Violation { can_finish, text }| Violation {
@@ -98,49 +154,76 @@ async fn run_shop(seed: u64) -> (Vec<Order>, Vec<Violation>) {
 struct Worker {
     number: usize,
     app: TestApp,
-    database: ShopDatabase,
     is_broken: Arc<AtomicBool>,
 }
 
-impl Worker {
-    async fn start(cluster: &TestCluster, database: &ShopDatabase, number: usize) -> Self {
-        let tier = TIERS[number % TIERS.len()];
-        let label = format!("{tier}-{number}");
-        let database =
-            ShopDatabase { records: database.records.connect(cluster, &label), ..database.clone() };
-        let is_broken = Arc::default();
+#[derive(Clone, Copy)]
+enum Fault {
+    Deployment,
+    Crash,
+    Pause,
+    Errors,
+    None,
+}
 
-        let app = cluster.app(&label).identity(&format!("spiffe://shop/{tier}/{number}"));
-        let app = app.start(|settings| {
-            wire(settings, database.records.clone(), database.clone(), Arc::clone(&is_broken))
-        });
-        Self { number, app: app.await.expect("a seed is reachable"), database, is_broken }
+impl Worker {
+    async fn start(shop: &Shop, number: usize) -> Self {
+        let (tier, store) = (TIERS[number % TIERS.len()], &shop.stores[number % TIERS.len()]);
+        let label = format!("{tier}-{number}");
+        let records = store.as_ref().map(|store| store.connect(&shop.cluster, &label));
+        let (database, is_broken) = (ShopDatabase { records, rows: Arc::clone(&shop.rows) }, Arc::default());
+
+        let mut app = shop.cluster.app(&label).identity(&format!("spiffe://shop/{tier}/{number}"));
+        if let Some(store) = store {
+            app = app.store(store);
+        }
+        let app = app.start(|settings| wire(settings, database, Arc::clone(&is_broken)));
+        Self { number, app: app.await.expect("a seed is reachable"), is_broken }
     }
 
-    async fn suffer_fault(self, cluster: TestCluster, mut random: Rng) {
+    async fn suffer_faults(mut self, shop: &Shop, mut random: Rng) {
+        let tier = self.number % TIERS.len();
         sleep(Duration::from_millis(random.u64(..BUSY_MILLIS))).await;
-        let fault_ends = sleep(Duration::from_millis(random.u64(..FAULT_MILLIS_MAX)));
 
-        match random.u8(..8) {
-            kind @ 0..=2 => {
-                if kind == 0 {
+        if let Some(Outage { duration, is_down, .. }) = shop.outage.filter(|outage| outage.tier == tier) {
+            return self.suffer(shop, if is_down { Fault::Crash } else { Fault::Errors }, duration).await;
+        }
+
+        for _ in 0..if shop.outage.is_some() { 3 } else { 1 } {
+            let fault = match random.u8(..8) {
+                1 | 2 if shop.may_crash(tier) => Fault::Crash,
+                3 | 4 if shop.may_crash(tier) => Fault::Pause,
+                0..=4 => Fault::Deployment,
+                5 => Fault::Errors,
+                _ => Fault::None,
+            };
+            self.suffer(shop, fault, Duration::from_millis(random.u64(..FAULT_MILLIS_MAX))).await;
+            sleep(shop.outage_duration().mul_f64(random.f64() / 3.0)).await;
+        }
+    }
+
+    async fn suffer(&mut self, shop: &Shop, fault: Fault, duration: Duration) {
+        let fault_ends = sleep(duration);
+        match fault {
+            Fault::Deployment | Fault::Crash => {
+                if matches!(fault, Fault::Deployment) {
                     let _ = self.app.drain().await;
                 }
                 self.app.kill();
                 fault_ends.await;
-                Self::start(&cluster, &self.database, self.number + TIERS.len() * REPLICAS).await;
+                *self = Self::start(shop, self.number + TIERS.len() * REPLICAS).await;
             }
-            3 | 4 => {
+            Fault::Pause => {
                 self.app.pause();
                 fault_ends.await;
                 self.app.resume();
             }
-            5 => {
+            Fault::Errors => {
                 self.is_broken.store(true, Relaxed);
                 fault_ends.await;
                 self.is_broken.store(false, Relaxed);
             }
-            _ => {}
+            Fault::None => {}
         }
     }
 }
@@ -148,14 +231,16 @@ impl Worker {
 /// The connection of one process to the records and the rows.
 #[derive(Clone)]
 struct ShopDatabase {
-    records: TestStore,
+    records: Option<TestStore>,
     rows: Arc<Mutex<Vec<Row>>>,
 }
 
 impl Database for ShopDatabase {
     async fn commit(&self, ctx: &Context, row: Row) -> Result<Row, ShopError> {
         // Both writes are one transaction, because no other task can run between them.
-        self.records.commit(ctx, &row).await.map_err(ShopError::failed)?;
+        if let Some(records) = &self.records {
+            records.commit(ctx, &row).await.map_err(ShopError::failed)?;
+        }
         self.rows.lock().push(row.clone());
         Ok(row)
     }
@@ -171,7 +256,7 @@ mod tests {
     fn a_charge_without_an_order_is_wrong_only_if_it_is_repeated_or_final() {
         let can_finish = |error, charges| {
             Order::new(1, Err(error))
-                .violation(&vec![Row { tier: "payment".into(), order: 1, charge: 1 }; charges])
+                .violation(&vec![Row { tier: "payment".into(), order: 1, charge: 1, cents: 1 }; charges])
                 .unwrap()
                 .can_finish
         };

@@ -1,4 +1,4 @@
-//! The shop of `orders` with PostgreSQL and a certificate per process, while the workers of each tier are killed and paused.
+//! The shop of `orders` with a certificate per process, while the workers of each tier are killed, paused and replaced.
 
 use std::{
     cell::Cell,
@@ -36,11 +36,19 @@ use tokio::{process::Command, sync::Semaphore, time::sleep};
 
 use super::ProcessScenario;
 
-pub(super) const SCENARIO: ProcessScenario = ProcessScenario {
+pub(super) const WITH_POSTGRES: ProcessScenario = ProcessScenario {
     name: "orders",
-    description: "orders with steps and PostgreSQL, while the workers of each tier are killed and paused",
-    run: |seed| Box::pin(async move { run(seed).await.map_err(|error| error.to_string()) }),
+    description: "orders with steps and PostgreSQL, while the workers of each tier are killed, paused and replaced",
+    run: |seed| Box::pin(async move { run(seed, false).await.map_err(|error| error.to_string()) }),
 };
+
+pub(super) const WITH_REDIS: ProcessScenario = ProcessScenario {
+    name: "orders-redis",
+    description: "as `orders`, with the records and the journals in Redis",
+    run: |seed| Box::pin(async move { run(seed, true).await.map_err(|error| error.to_string()) }),
+};
+
+const STORE_VARIABLE: &str = "RPCNET_STORE";
 
 const REPLICAS: usize = 2;
 
@@ -51,7 +59,7 @@ const OPEN_ORDERS_MAX: usize = 32;
 struct Size {
     orders: u32,
     interval: Duration,
-    /// In each round, each tier has a kill, and a pause of this many seconds. A lease lasts 3 s, and a call 10 s.
+    /// In each round, each tier has a kill, a pause of this many seconds, and a deployment. A lease lasts 3 s, and a call 10 s.
     pauses: &'static [u64],
 }
 
@@ -62,6 +70,7 @@ const COMPLETE: Size =
 struct Shop {
     folder: PathBuf,
     database_url: String,
+    redis_url: Option<String>,
     /// The node of a customer, which has no faults.
     seed: String,
     /// The number of started workers of each tier.
@@ -76,6 +85,7 @@ impl Shop {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--shop").arg(&self.database_url);
         command.env("RPCNET_SECURITY", security_file(&self.folder, tier, number));
+        command.envs(self.redis_url.iter().map(|url| (STORE_VARIABLE, url)));
         command.env("RPCNET_LABEL", format!("{tier}-{number}"));
         command.env("RPCNET_SEEDS", &self.seed).env("RUST_LOG", "off");
         Ok(ChildProcess::spawn(command, "serving").await?)
@@ -89,6 +99,7 @@ impl Shop {
         seed: u64,
     ) -> rpcnet::Result<()> {
         let mut random = fastrand::Rng::with_seed(seed + tier as u64);
+        let mut draining = Vec::new();
         for round in 0..pauses.len() {
             while self.round.get() < round {
                 sleep(Duration::from_millis(100)).await;
@@ -104,6 +115,9 @@ impl Shop {
             paused.send_signal(Signal::STOP);
             sleep(Duration::from_secs(pauses[(round + tier) % pauses.len()])).await;
             paused.send_signal(Signal::CONT);
+
+            workers[killed].send_signal(Signal::TERM);
+            draining.push(std::mem::replace(&mut workers[killed], self.start_worker(tier).await?));
         }
 
         // The last paused worker continues its calls.
@@ -116,21 +130,23 @@ fn security_file(folder: &Path, group: &str, number: usize) -> String {
     format!("{}/{group}/{number}/security.toml", folder.display())
 }
 
-async fn run(seed: u64) -> rpcnet::Result<Report> {
+async fn run(seed: u64, has_redis: bool) -> rpcnet::Result<Report> {
     // The customers would otherwise install a subscriber, which would also print the logs of the later scenarios.
     let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
     let Size { orders, interval, pauses } = if sweep::is_complete() { COMPLETE } else { SHORT };
 
     let postgres = TestPostgres::spawn_with(&["max_connections=200"]);
-    postgres.sql("CREATE TABLE effects (tier text, number integer, charge integer)");
+    postgres.sql("CREATE TABLE effects (tier text, number integer, charge integer, cents integer, id text, may_repeat boolean)");
 
     let folder = tempfile::tempdir()?;
-    let roles = |group| (0..REPLICAS + pauses.len()).map(move |number| format!("{group}/{number}"));
+    let roles = |group| (0..REPLICAS + 2 * pauses.len()).map(move |number| format!("{group}/{number}"));
     write_secrets_of(folder.path(), TIERS.into_iter().chain(["customer"]).flat_map(roles), "*")?;
 
+    let redis = if has_redis { Some(ChildProcess::spawn_redis(folder.path()).await?) } else { None };
     let mut shop = Shop {
         folder: folder.path().into(),
         database_url: postgres.url(),
+        redis_url: redis.as_ref().map(|_| format!("redis+unix://{}/redis", folder.path().display())),
         seed: String::new(),
         started: Default::default(),
         round: Cell::new(0),
@@ -153,7 +169,7 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
         sleep(interval * number).await;
         let _open = open_orders.acquire().await;
         shop.round.set(shop.round.get().max(number as usize * pauses.len() / orders as usize));
-        customer::place(&clients, number).await
+        customer::place(&clients, number, Duration::ZERO).await
     };
     let faults = workers
         .chunks_mut(REPLICAS)
@@ -167,7 +183,10 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
 
     let rows = read_rows(&shop.database_url).await?;
     let violations = Vec::from_iter(orders.iter().filter_map(|order| order.violation(&rows)));
-    let reruns = postgres.sql("SELECT count(*) FROM rpcnet.records WHERE is_rerun");
+    let reruns = postgres.sql(match has_redis {
+        true => "SELECT count(*) FROM effects WHERE may_repeat",
+        false => "SELECT count(*) FROM rpcnet.records WHERE is_rerun",
+    });
 
     let mut metrics = customer::metrics(&orders, &violations);
     metrics.push(Metric::with_goal(
@@ -179,26 +198,32 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
     ));
     Ok(Report {
         setup: format!(
-            "3 tiers of {REPLICAS} processes with their own certificates; per tier, a kill before each pause of {pauses:?} s"
+            "3 tiers of {REPLICAS} processes with their own certificates; per tier, a kill before and a deployment after each pause of {pauses:?} s"
         ),
         reference: "none published",
         metrics,
     })
 }
 
+/// Redis shares no transaction with the rows, so a real handler looks for its request id in a rerun. Only such rows are merged.
 async fn read_rows(url: &str) -> rpcnet::Result<Vec<Row>> {
-    let rows = sqlx::query_as("SELECT * FROM effects").fetch_all(&PgPool::connect(url).await?).await?;
-    let row = |(tier, order, charge): (_, i32, i32)| Row {
+    let query = "SELECT tier, number, charge, cents FROM (SELECT *, \
+        row_number() OVER (PARTITION BY tier, number, charge, cents, id ORDER BY may_repeat) AS run FROM effects) runs \
+        WHERE run = 1 OR NOT may_repeat";
+    let rows = sqlx::query_as(query).fetch_all(&PgPool::connect(url).await?).await?;
+    let row = |(tier, order, charge, cents): (_, i32, i32, i32)| Row {
         tier,
         order: order.cast_unsigned(),
         charge: charge.cast_unsigned(),
+        cents: cents.cast_unsigned(),
     };
     Ok(rows.into_iter().map(row).collect())
 }
 
 struct Postgres {
     pool: PgPool,
-    store: PostgresStore,
+    /// `None` if the records are in Redis.
+    store: Option<PostgresStore>,
 }
 
 impl Database for Postgres {
@@ -206,10 +231,17 @@ impl Database for Postgres {
         let failed = |error: sqlx::Error| ctx.not_executed(ShopError::Failed(error.to_string()));
         let mut transaction = self.pool.begin().await.map_err(failed)?;
 
-        let insert = sqlx::query("INSERT INTO effects VALUES ($1, $2, $3)").bind(&row.tier);
-        let insert = insert.bind(row.order.cast_signed()).bind(row.charge.cast_signed());
+        let insert = sqlx::query("INSERT INTO effects VALUES ($1, $2, $3, $4, $5, $6)").bind(&row.tier);
+        let insert =
+            insert.bind(row.order.cast_signed()).bind(row.charge.cast_signed()).bind(row.cents.cast_signed());
+        let insert =
+            insert.bind(ctx.request_id().map(String::from)).bind(ctx.is_rerun() && self.store.is_none());
         insert.execute(&mut *transaction).await.map_err(failed)?;
-        self.store.commit(ctx, transaction, Ok(row)).await.map_err(ShopError::failed)?
+
+        match &self.store {
+            Some(store) => store.commit(ctx, transaction, Ok(row)).await.map_err(ShopError::failed)?,
+            None => transaction.commit().await.map(|()| row).map_err(ShopError::failed),
+        }
     }
 }
 
@@ -223,10 +255,14 @@ pub(crate) fn main(database_url: &str) -> ExitCode {
 
 #[tokio::main(flavor = "current_thread")]
 async fn serve(url: &str) -> rpcnet::Result<()> {
-    let store = PostgresStore::connect(url, PostgresSettings::default()).await?;
+    let (mut settings, mut store) = (App::from_env()?, None);
+    if std::env::var_os(STORE_VARIABLE).is_none() {
+        let records = store.insert(PostgresStore::connect(url, PostgresSettings::default()).await?).clone();
+        settings = settings.with_server(|server| server.store(records));
+    }
     let pool = PgPoolOptions::new().max_connections(4).connect(url).await?;
 
-    let app = wire(App::from_env()?, store.clone(), Postgres { pool, store }, Arc::default()).await?;
+    let app = wire(settings, Postgres { pool, store }, Arc::default()).await?;
     app.task(async { println!("serving") }).run().await?;
     Ok(())
 }

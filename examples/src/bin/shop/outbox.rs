@@ -1,0 +1,45 @@
+//! Finishes the orders whose customers have given up. It runs in the caller of checkout, because request ids belong to their caller.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use rpcnet::{Code, prelude::*};
+use rpcnet_cluster::ResilientClient;
+use tokio::{sync::Mutex, task::JoinSet, time::sleep};
+
+use crate::services::{CheckoutClient, ShopError};
+
+/// Must be well within the window of checkout, which is 5 min by default.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct Outbox {
+    pub(crate) checkout: CheckoutClient<ResilientClient>,
+    /// The price of each open order. In a real shop, this is a table, so that it survives a restart.
+    pub(crate) orders: Arc<Mutex<BTreeMap<Uuid, u64>>>,
+}
+
+// ANCHOR: outbox
+impl Outbox {
+    pub(crate) async fn place(self, id: Uuid, cents: u64) -> Result<String, CallError<ShopError>> {
+        self.orders.lock().await.insert(id, cents);
+        let result = self.checkout.place(id, cents).await;
+
+        // An order with `FailedPrecondition` needs a person, and the log of checkout has it.
+        if matches!(result.as_ref().err().and_then(CallError::code), None | Some(Code::FailedPrecondition)) {
+            self.orders.lock().await.remove(&id);
+        }
+        result
+    }
+
+    pub(crate) async fn retry_periodically(self) {
+        loop {
+            sleep(RETRY_INTERVAL).await;
+
+            let open = self.orders.lock().await.clone();
+            JoinSet::from_iter(open.into_iter().map(|(id, cents)| self.clone().place(id, cents)))
+                .join_all()
+                .await;
+        }
+    }
+}
+// ANCHOR_END: outbox
