@@ -163,6 +163,9 @@ impl PostgresStore {
         transaction: Transaction<'static, Postgres>,
         result: Result<T, E>,
     ) -> Result<Result<T, E>, CommitError> {
+        if result.is_err() {
+            ClaimedRecord::check_error_is_final(context)?;
+        }
         let claimed = ClaimedRecord::from_context(context, self)?;
         let response = StoredResponse::from_result(result.as_ref())?;
 

@@ -24,4 +24,9 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     fn check_complete(&self) -> Result<(), Status> {
         Ok(())
     }
+
+    /// Returns an error if only a success may end the request now.
+    fn check_error_is_final(&self) -> Result<(), Status> {
+        Ok(())
+    }
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use rpcnet::{
     Code, InProcessChannel, Reason,
     prelude::*,
-    store::{RedisSettings, RedisStore},
+    store::{RecordStore, RedisSettings, RedisStore},
 };
 use rpcnet_tests::process::ChildProcess;
 use tempfile::TempDir;
@@ -93,6 +93,9 @@ async fn orders_that_fill_the_store_finish_and_the_others_are_not_charged() {
     let finished = shop.place(80).await.into_iter().flatten().count();
     assert!((1..80).contains(&begun));
     assert_eq!([finished, shop.books.charges.load(Relaxed)], [begun; 2]);
+
+    shop.store.check_health().await.unwrap();
+    assert_eq!(shop.store.stats().unwrap().entries, 3 * begun, "a finished order has one record per tier");
 }
 
 #[tokio::test]

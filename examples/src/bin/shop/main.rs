@@ -4,7 +4,12 @@ mod carts;
 mod outbox;
 mod services;
 
-use std::{env, io, process::Stdio, sync::Arc, time::Duration};
+use std::{
+    env, io,
+    process::Stdio,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use rpcnet::prelude::*;
 use rpcnet_app::App;
@@ -63,7 +68,11 @@ async fn fill_cart(web: &App) -> rpcnet::Result<()> {
 // ANCHOR_END: cart
 
 async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
-    let outbox = Outbox { checkout: CheckoutClient::new(client.clone()), orders: Arc::default() };
+    let outbox = Outbox {
+        checkout: CheckoutClient::new(client.clone()),
+        orders: Arc::default(),
+        started_at: SystemTime::now(),
+    };
     tokio::spawn(outbox.clone().retry_periodically());
     let currency = CurrencyClient::new(client.clone());
 

@@ -1,6 +1,10 @@
 //! Finishes the orders whose customers have given up. It runs in the caller of checkout, because request ids belong to their caller.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
 
 use rpcnet::{Code, prelude::*};
 use rpcnet_cluster::ResilientClient;
@@ -14,17 +18,24 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct Outbox {
     pub(crate) checkout: CheckoutClient<ResilientClient>,
-    /// The price of each open order. In a real shop, this is a table, so that it survives a restart.
-    pub(crate) orders: Arc<Mutex<BTreeMap<Uuid, u64>>>,
+    /// The price and the time of each open order. In a real shop, this is a table, so that it survives a restart.
+    pub(crate) orders: Arc<Mutex<BTreeMap<Uuid, (u64, SystemTime)>>>,
+    pub(crate) started_at: SystemTime,
 }
 
 // ANCHOR: outbox
 impl Outbox {
     pub(crate) async fn place(self, id: Uuid, cents: u64) -> Result<String, CallError<ShopError>> {
-        self.orders.lock().await.insert(id, cents);
-        let result = self.checkout.place(id, cents).await;
+        let (cents, placed_at) = *self.orders.lock().await.entry(id).or_insert((cents, SystemTime::now()));
 
-        // An order with `FailedPrecondition` needs a person, and the log of checkout has it.
+        // The client marks its own retries. Without a mark, an order from before a long downtime would count as a new one.
+        let mut options = CallOptions::new();
+        if placed_at < self.started_at {
+            options = options.first_sent_at(Instant::now() - placed_at.elapsed().unwrap_or_default());
+        }
+        let result = self.checkout.with(options).place(id, cents).await;
+
+        // A typed error is final. An order with `FailedPrecondition` needs a person, and the log of checkout has it.
         if matches!(result.as_ref().err().and_then(CallError::code), None | Some(Code::FailedPrecondition)) {
             self.orders.lock().await.remove(&id);
         }
@@ -36,7 +47,7 @@ impl Outbox {
             sleep(RETRY_INTERVAL).await;
 
             let open = self.orders.lock().await.clone();
-            JoinSet::from_iter(open.into_iter().map(|(id, cents)| self.clone().place(id, cents)))
+            JoinSet::from_iter(open.into_iter().map(|(id, (cents, _))| self.clone().place(id, cents)))
                 .join_all()
                 .await;
         }

@@ -115,3 +115,31 @@ async fn another_version_of_a_method_reads_the_recorded_response() {
     .await;
     shop.assert_finishes(&[5]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_moves_out_of_its_step_does_not_run_again() {
+    for comes_first in [false, true] {
+        let mut shop = changed(&[("order", 5)], &[]).await;
+        shop.deploy(move |ctx, tiers| async move {
+            if comes_first {
+                plain_order(ctx.clone(), tiers.clone()).await?;
+            }
+            let price = ctx.step("order", |_| tiers.price()).await?;
+            if comes_first { Ok(price) } else { plain_order(ctx, tiers).await }
+        })
+        .await;
+        shop.assert_finishes(&[5]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_cannot_be_committed_before_the_effect_of_an_earlier_run() {
+    let mut shop = changed(&[("charge", 5)], &[]).await;
+    shop.deploy(async |ctx, tiers| {
+        rpcnet::store::ClaimedRecord::check_error_is_final(&ctx).unwrap_err();
+        plain_order(ctx.clone(), tiers).await?;
+        Ok(rpcnet::store::ClaimedRecord::check_error_is_final(&ctx).and(Ok(0))?)
+    })
+    .await;
+    shop.assert_finishes(&[5]).await;
+}

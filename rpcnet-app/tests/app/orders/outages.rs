@@ -174,3 +174,49 @@ async fn a_marked_retry_does_not_charge_again_after_the_journal_has_expired() {
     }
     assert_eq!(shop.services.0.lock().charges, [5]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_order_outlasts_the_window_before_its_first_effect() {
+    let mut shop = Shop::with_shared_store().await;
+    let services = shop.services.clone();
+    shop.interrupt(360 * SECOND, move |ctx, tiers| {
+        let is_ready = services.0.lock().can_ship;
+        async move {
+            ctx.step("price", |_| tiers.price()).await?;
+            if is_ready { plain_order(ctx, tiers).await } else { Err(ctx.not_executed("not ready".into())) }
+        }
+    })
+    .await;
+    shop.assert_finishes(&[5]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_several_calls_of_a_method_in_one_step_gets_its_own_result() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.interrupt(SECOND, async |ctx, tiers| {
+        let sizes = if ctx.is_rerun() { [3, 1] } else { [1, 2] };
+        let read = |_| async {
+            Ok::<_, CallError>([tiers.catalog(sizes[0]).await?.len(), tiers.catalog(sizes[1]).await?.len()])
+        };
+        assert_eq!(ctx.step("catalogs", read).await?, sizes);
+        plain_order(ctx, tiers).await
+    })
+    .await;
+
+    shop.assert_finishes(&[5]).await;
+    assert_eq!(shop.services.0.lock().reads, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_is_not_polled_blocks_no_other_one() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.deploy(async |ctx, tiers| {
+        let mut first = Box::pin(charge(&ctx, &tiers, "first", 1));
+        tokio::time::timeout(Duration::ZERO, &mut first).await.unwrap_err();
+
+        plain_order(ctx.clone(), tiers.clone()).await?;
+        first.await
+    })
+    .await;
+    shop.assert_finishes(&[5, 1]).await;
+}

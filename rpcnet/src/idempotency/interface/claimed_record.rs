@@ -54,6 +54,19 @@ impl ClaimedRecord {
         record.inspect(|record| record.mark_taken()).cloned().ok_or(StoreError::ForeignContext)
     }
 
+    /// Checks that the handler with this context may commit an `Err`. Call it before [`from_context`](Self::from_context).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Unavailable`] if an earlier run has taken effect in a [step](crate::Context::step) that this one has not
+    /// reached yet. The error would refuse a paid order for good.
+    pub fn check_error_is_final(context: &Context) -> Result<(), StoreError> {
+        context
+            .running_request()
+            .map_or(Ok(()), KeyedExecution::check_error_is_final)
+            .map_err(StoreError::unavailable)
+    }
+
     pub(crate) fn of_handler(context: &Context) -> Option<&Self> {
         context.running_request()?.store_record()?.downcast_ref()
     }

@@ -48,7 +48,8 @@ pub struct JournalEntry {
     pub index: u16,
     /// The content, which only the server reads.
     pub bytes: Vec<u8>,
-    /// A further record with its response. Create or replace it, also in a full store, and keep it for a whole window.
+    /// A further record with its response. Create or replace it, also in a full store, and keep it for a whole window, or until
+    /// the journal ends.
     ///
     /// Release 0.2.3 reads no journals. It finds the age of the request in this record, and could otherwise repeat a step.
     pub rollback_record: Option<(Claim, StoredResponse)>,

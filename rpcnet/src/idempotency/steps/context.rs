@@ -92,7 +92,7 @@ impl Context {
 
             // During an outage, a run spends most of its time in these pauses. A crash there must not leave the outcome unknown.
             if has_withdrawn_call {
-                step.request().save(step.index).await?;
+                step.save().await?;
             }
             tokio::time::sleep(pause).await;
         }
@@ -136,7 +136,7 @@ impl Context {
             response
         } else {
             step.run().start_effect(UnixTime::now(), step.index, index, None);
-            step.request().save(step.index).await?;
+            step.save().await?;
             step.run().send(index);
 
             let mut future = pin!(async { run(step.id).await });
@@ -156,7 +156,7 @@ impl Context {
 
             let response = Response::new(ResponseKind::Ok, value);
             step.record_response(index, None, &response);
-            step.request().save(step.index).await?;
+            step.save().await?;
             response
         };
 

@@ -59,7 +59,7 @@ pub(super) fn message_of(request: &Request) -> Option<Message> {
     })
 }
 
-/// Returns `None` for a stream, and for a result that is too large or has no form in JSON.
+/// Returns `None` for a stream, and for a result that is too large or has no equal form in JSON.
 pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response) -> Option<Bytes> {
     if response.items.is_some() || response.payload.len() > RESULTS_BYTES_MAX {
         return None;
@@ -68,7 +68,15 @@ pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response
     let json = match Codec::of_message(&response.payload) {
         Codec::Json => response.payload.clone(),
         Codec::Named => named_to_json(&response.payload).ok()?,
-        Codec::Bincode => layout_of(method?, response).write_as_json(&response.payload).ok()?.freeze(),
+        Codec::Bincode => {
+            let layout = layout_of(method?, response);
+            let value_of = |message: &Bytes| {
+                layout.canonical_message(message).map_or_else(|| message.clone(), Bytes::from)
+            };
+
+            // A type can redact its value in JSON only.
+            to_json(layout, response).filter(|json| value_of(json) == value_of(&response.payload))?
+        }
     };
     Some(StoredResponse::new(&Response::new(response.kind, json)).to_bytes().into())
 }
@@ -76,8 +84,7 @@ pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response
 /// Returns `None` if this version of the method cannot read the response.
 pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) -> Option<Response> {
     let response = StoredResponse::from_bytes(recorded)?.to_response();
-    let is_readable =
-        method.is_none_or(|method| layout_of(method, &response).write_as_json(&response.payload).is_ok());
+    let is_readable = method.is_none_or(|method| to_json(layout_of(method, &response), &response).is_some());
     is_readable.then_some(response)
 }
 
@@ -85,6 +92,10 @@ pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) ->
 pub(super) fn error_text(method: Option<&MethodLayout>, error: &Response) -> String {
     // This runs the `Deserialize` of the user, which must not fail the call.
     catch_unwind(AssertUnwindSafe(|| error.error_text(method))).unwrap_or_default()
+}
+
+fn to_json(layout: &Layout, response: &Response) -> Option<Bytes> {
+    Some(catch_unwind(AssertUnwindSafe(|| layout.write_as_json(&response.payload))).ok()?.ok()?.freeze())
 }
 
 fn layout_of<'a>(method: &'a MethodLayout, response: &Response) -> &'a Layout {

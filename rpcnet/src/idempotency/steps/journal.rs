@@ -43,7 +43,7 @@ pub(super) struct Step {
     position: usize,
     /// The position of the step before it, in the run that has first reached it.
     follows: Option<usize>,
-    /// The sequence number at the start of the run that has first reached it. Steps of one run are not each other's former names.
+    /// The sequence number at the start of the run that has first reached it.
     pub(super) first_run: u64,
     /// Whether the step was mistaken for the new name of another one.
     pub(super) is_distinct: bool,
@@ -53,6 +53,8 @@ pub(super) struct Step {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Call {
     pub(super) id: CallId,
+    /// Whether its step has finished without another call of the method. Only then do other arguments still mean this call.
+    pub(super) is_unique: bool,
     /// `Some` if the call may have taken effect.
     pub(super) sent_at: Option<UnixTime>,
     /// The last time at which its method has rejected it as not executed.
@@ -181,14 +183,21 @@ impl Journal {
     }
 
     /// Returns the calls of a step that have a response, or may have taken effect.
-    pub(super) fn calls_of(&self, step: usize) -> impl Iterator<Item = (CallIndex, &Call)> + Clone {
+    pub(super) fn calls_of(&self, step: usize) -> impl Iterator<Item = (CallIndex, &Call)> {
         let calls = self.steps[step].calls.iter().enumerate().filter(|(_, call)| call.is_recorded());
         calls.map(move |(index, call)| (CallIndex { step, call: index }, call))
     }
 
     pub(super) fn add_call(&mut self, step: usize, id: CallId) -> CallIndex {
         let calls = &mut self.steps[step].calls;
-        calls.push(Call { id, sent_at: None, rejected_at: None, message: None, response: None });
+        calls.push(Call {
+            id,
+            is_unique: false,
+            sent_at: None,
+            rejected_at: None,
+            message: None,
+            response: None,
+        });
         CallIndex { step, call: calls.len() - 1 }
     }
 
@@ -235,6 +244,7 @@ impl Journal {
     fn entry_with(&mut self, now: UnixTime, index: u16, steps: impl IntoIterator<Item = usize>) -> Entry {
         self.header.sequence += 1;
         self.header.written_at = now;
+        self.header.first_run_at.get_or_insert(now);
 
         let mut steps = Vec::from_iter(steps.into_iter().map(|step| self.steps[step].clone()));
         steps.iter_mut().for_each(|step| step.calls.retain(Call::is_recorded));
@@ -264,6 +274,12 @@ impl Call {
     }
 }
 
+impl CallIndex {
+    pub(super) fn all_of(step: usize) -> std::ops::Range<Self> {
+        Self { step, call: 0 }..Self { step: step + 1, call: 0 }
+    }
+}
+
 impl CallId {
     pub(super) const FUTURE: Self = Self { kind: CallKind::Future, method: 0, arguments: Uuid::nil() };
 }
@@ -274,7 +290,7 @@ mod tests {
 
     const ENTRY: &str = r#"{"index":0,"header":{"sequence":1,"written_at":9,"first_run_at":5,"gap_since":null},"steps":[{"name":"charge",
         "position":0,"follows":null,"first_run":0,"is_distinct":false,"calls":[{"id":{"kind":"Keyed","method":7,"arguments":
-        "00000000-0000-0000-0000-000000000008"},"sent_at":5,"rejected_at":6,"message":{"fingerprint":3,"bytes":{"$bytes":"AQ=="}},
+        "00000000-0000-0000-0000-000000000008"},"is_unique":false,"sent_at":5,"rejected_at":6,"message":{"fingerprint":3,"bytes":{"$bytes":"AQ=="}},
         "response":{"$bytes":"AAI="}}]}]}"#;
 
     fn stored(json: &str) -> Vec<u8> {

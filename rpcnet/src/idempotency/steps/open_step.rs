@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use tracing::Instrument;
 use uuid::Uuid;
 
 use super::{
@@ -58,8 +59,8 @@ impl OpenStep {
         Ok(Arc::new(Self { context: context.clone(), index, id, calls: Mutex::default() }))
     }
 
-    pub(super) fn request(&self) -> &RequestWithSteps {
-        RequestWithSteps::of_handler(&self.context).expect("`start` has found the request")
+    fn request(&self) -> &RequestWithSteps {
+        request_of(&self.context)
     }
 
     pub(super) fn run(&self) -> MutexGuard<'_, Run> {
@@ -73,6 +74,15 @@ impl OpenStep {
 
     pub(super) fn take_calls(&self) -> MadeCalls {
         std::mem::take(&mut *self.calls.lock())
+    }
+
+    /// Stores the journal. The write has its own task, because a handler can stop polling this step while it awaits another one.
+    pub(super) async fn save(&self) -> Result<(), Status> {
+        let (context, step) = (self.context.clone(), self.index);
+        let write = tokio::spawn(async move { request_of(&context).save(step).await }.in_current_span());
+
+        write.await.map_err(|_| statuses::request_incomplete("the write of the journal was aborted"))??;
+        self.run().check_results()
     }
 
     /// Returns the place of a call in the journal, and its recorded response.
@@ -154,7 +164,7 @@ impl OpenStep {
         }
         // An entry has the whole step, so a write for each idempotent call of a loop would take quadratic time.
         if id.kind == CallKind::Keyed || is_first {
-            self.request().save(self.index).await?;
+            self.save().await?;
         }
         Ok(())
     }
@@ -224,6 +234,10 @@ impl OpenStep {
             }
         }
     }
+}
+
+fn request_of(context: &Context) -> &RequestWithSteps {
+    RequestWithSteps::of_handler(context).expect("`OpenStep::start` has found the request")
 }
 
 impl StepInvoker for OpenStep {

@@ -4,101 +4,182 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::{CallId, CallIndex, CallKind, Journal};
 
+type CallsById = BTreeMap<CallId, BTreeSet<CallIndex>>;
+
 /// The parts of a journal that one run has used.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     /// The steps that the run has reached, each with the number of those before it.
     pub(super) reached: BTreeMap<usize, usize>,
-    /// Each step that the run has replayed under another name, with the step of that name.
-    pub(super) renamed: BTreeMap<usize, usize>,
-    /// The calls of earlier runs whose steps this run has not reached.
-    unreached: BTreeMap<CallId, BTreeSet<CallIndex>>,
-    /// The calls that the function of each step has made since its last start.
-    used: BTreeMap<usize, BTreeSet<CallIndex>>,
+    /// Each call that the run has made under another name, with the step of that name.
+    pub(super) moved: BTreeMap<CallIndex, usize>,
+    /// The recorded calls whose steps this run has not reached, or has finished without them.
+    unclaimed: CallsById,
+    open: BTreeMap<usize, OpenCalls>,
     /// The keyed calls whose steps now have other arguments.
     displaced: BTreeSet<CallId>,
+}
+
+/// The calls of a step since the last start of its function.
+#[derive(Debug, Default)]
+struct OpenCalls {
+    /// The recorded calls that it has not repeated.
+    unused: CallsById,
+    /// The recorded calls that also answer a call with other arguments.
+    unique: Vec<CallId>,
+    made: Vec<CallIndex>,
+}
+
+/// The reason why a call must not be made.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Conflict {
+    /// This step has got the result of the call, although it is an added step and the original still exists.
+    TakenBy(usize),
+    Ambiguous(&'static str),
 }
 
 impl Replay {
     pub(super) fn new(journal: &Journal) -> Self {
         let mut replay = Self::default();
         for (index, call) in (0..journal.steps().len()).flat_map(|step| journal.calls_of(step)) {
-            // Only its name identifies a future.
-            if call.id.kind != CallKind::Future {
-                replay.unreached.entry(call.id).or_default().insert(index);
-            }
+            replay.unclaimed.entry(call.id).or_default().insert(index);
         }
         replay
     }
 
     /// Returns false if the run has reached the step before.
-    pub(super) fn reach(&mut self, journal: &Journal, step: usize) -> bool {
-        for (index, call) in journal.calls_of(step) {
-            self.unreached.entry(call.id).or_default().remove(&index);
-        }
+    pub(super) fn reach(&mut self, step: usize) -> bool {
         self.reached.insert(step, self.reached.len()).is_none()
     }
 
-    pub(super) fn has_passed(&self, step: usize) -> bool {
-        self.reached.contains_key(&step) || self.renamed.contains_key(&step)
-    }
+    /// Lets the function of a step make its calls from the start.
+    pub(super) fn open(&mut self, journal: &Journal, step: usize) {
+        let mut calls = OpenCalls::default();
+        for (index, call) in journal.calls_of(step) {
+            self.unclaimed.entry(call.id).or_default().remove(&index);
+            calls.unused.entry(call.id).or_default().insert(index);
+            calls.unique.extend((call.is_unique || call.id.kind == CallKind::Keyed).then_some(call.id));
+        }
 
-    /// Lets the function of a step make its calls again.
-    pub(super) fn restart(&mut self, journal: &Journal, step: usize) {
-        for index in self.used.remove(&step).into_iter().flatten().filter(|index| index.step != step) {
-            self.unreached.entry(journal.call(index).id).or_default().insert(index);
+        let earlier = self.open.insert(step, calls).unwrap_or_default();
+        for index in earlier
+            .made
+            .into_iter()
+            .filter(|index| index.step != step && !self.open.contains_key(&index.step))
+        {
+            self.moved.remove(&index);
+            self.unclaimed.entry(journal.call(index).id).or_default().insert(index);
         }
     }
 
-    /// Returns the recorded call for `id`, or else a new one. The error is the reason why the step must not run.
+    pub(super) fn finish(&mut self, journal: &mut Journal, step: usize) {
+        let OpenCalls { unused, made, .. } = self.open.remove(&step).unwrap_or_default();
+        for (id, indexes) in unused {
+            self.unclaimed
+                .entry(id)
+                .or_default()
+                .extend(indexes.into_iter().filter(|index| !self.moved.contains_key(index)));
+        }
+
+        let mut unique = BTreeMap::new();
+        for index in made {
+            unique
+                .entry(journal.call(index).id.method)
+                .and_modify(|first| *first = None)
+                .or_insert(Some(index));
+        }
+        for index in unique.into_values().flatten().filter(|index| index.step == step) {
+            let call = journal.call(index);
+            if !call.is_unique && matches!(call.id.kind, CallKind::Read | CallKind::Idempotent) {
+                journal.call_mut(index).is_unique = true;
+            }
+        }
+    }
+
+    pub(super) fn is_open(&self, step: usize) -> bool {
+        self.open.contains_key(&step)
+    }
+
+    pub(super) fn has_open_steps(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    pub(super) fn has_passed(&self, step: usize) -> bool {
+        self.reached.contains_key(&step) || self.moved.range(CallIndex::all_of(step)).next().is_some()
+    }
+
+    pub(super) fn skipped_calls(&self) -> impl Iterator<Item = CallIndex> {
+        self.unclaimed.values().flatten().copied()
+    }
+
+    /// Returns the recorded call for `id`, or else a new one.
     pub(super) fn find_or_add(
         &mut self,
         journal: &mut Journal,
         step: usize,
         id: CallId,
-    ) -> Result<CallIndex, &'static str> {
-        let index = match self.find_own(journal, step, id).or_else(|| self.take_renamed(journal, step, id)) {
+    ) -> Result<CallIndex, Conflict> {
+        let index = match self.take_own(step, id) {
+            Some(index) if let Some(&other) = self.moved.get(&index) => {
+                return Err(match journal.call(index).id == id {
+                    true => Conflict::TakenBy(other),
+                    false => Conflict::Ambiguous("has the former name of another step, and was not run"),
+                });
+            }
             Some(index) => index,
+            None if let Some(index) = self.take_moved(journal, step, id) => index,
             None if self.displaced.contains(&id) => {
-                return Err(
-                    "would repeat a call that another step has made in an earlier run, and was not run",
-                );
+                return Err(Conflict::Ambiguous(
+                    "would repeat the call of another step in an earlier run, and was not run",
+                ));
             }
             None => journal.add_call(step, id),
         };
 
         let recorded = journal.call(index).id;
         if recorded.method != id.method {
-            return Err("has called another keyed method in an earlier run, and was not run again");
+            return Err(Conflict::Ambiguous(
+                "has called another keyed method in an earlier run, and was not run again",
+            ));
         }
         if recorded != id && id.kind == CallKind::Keyed {
             self.displaced.insert(recorded);
         }
 
-        self.used.entry(step).or_default().insert(index);
+        self.open.entry(step).or_default().made.push(index);
         Ok(index)
     }
 
-    fn find_own(&self, journal: &Journal, step: usize, id: CallId) -> Option<CallIndex> {
-        let used = self.used.get(&step);
-        let mut calls =
-            journal.calls_of(step).filter(|(index, _)| used.is_none_or(|used| !used.contains(index)));
+    fn take_own(&mut self, step: usize, id: CallId) -> Option<CallIndex> {
+        let OpenCalls { unused, unique, .. } = self.open.get_mut(&step)?;
 
         // A step has one request id, so it has one keyed call.
-        let is_counterpart =
-            |other: CallId| other.method == id.method || [other.kind, id.kind] == [CallKind::Keyed; 2];
-        let equal = calls.clone().find(|(_, call)| call.id == id);
-        equal.or_else(|| calls.find(|(_, call)| is_counterpart(call.id))).map(|(index, _)| index)
+        let counterpart = unique
+            .iter()
+            .find(|other| other.method == id.method || [other.kind, id.kind] == [CallKind::Keyed; 2]);
+        [&id].into_iter().chain(counterpart).find_map(|id| unused.get_mut(id)?.pop_first())
     }
 
-    /// Finds an equal call of a step that this run has not reached.
-    fn take_renamed(&mut self, journal: &Journal, step: usize, id: CallId) -> Option<CallIndex> {
+    /// Finds an equal call that an earlier run has made under another name.
+    fn take_moved(&mut self, journal: &Journal, step: usize, id: CallId) -> Option<CallIndex> {
+        // Only its name identifies a future.
         let steps = journal.steps();
-        let candidates = self.unreached.get_mut(&id).filter(|_| !steps[step].is_distinct)?;
-        let index = *candidates.iter().find(|index| steps[index.step].first_run != steps[step].first_run)?;
+        let candidates = self
+            .unclaimed
+            .get_mut(&id)
+            .filter(|_| !steps[step].is_distinct && id.kind != CallKind::Future)?;
+
+        // Two steps of one run are different, unless one of them now makes other calls.
+        let has_changed = self.open.get(&step)?.unused.values().any(|unused| !unused.is_empty());
+        let may_be_same = |other: usize| {
+            has_changed
+                || self.reached.contains_key(&other)
+                || steps[other].first_run != steps[step].first_run
+        };
+        let index = *candidates.iter().find(|index| may_be_same(index.step))?;
 
         candidates.remove(&index);
-        self.renamed.insert(index.step, step);
+        self.moved.insert(index, step);
         Some(index)
     }
 }

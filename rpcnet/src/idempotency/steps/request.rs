@@ -108,17 +108,15 @@ impl Steps {
             return false;
         }
 
-        let verdict = result
-            .as_ref()
-            .map_err(Status::clone)
-            .and_then(|response| request.is_final(context, writes, response));
+        let verdict =
+            result.as_ref().map_err(Status::clone).and_then(|response| request.is_final(context, response));
         let is_finished = matches!(verdict, Ok(true));
         if let Err(status) = verdict {
             *result = Err(status);
         }
 
         if is_finished {
-            request.report_finished(&storage, writes);
+            request.report_finished(&storage);
         } else {
             steps.run.lock().interrupt();
             request.report_unfinished(result.as_ref().err());
@@ -145,12 +143,28 @@ impl Steps {
         cause.with_message("the journal of the steps is unavailable (the log of the server has the cause)")
     }
 
+    /// Returns an error if an error of the handler would end the request before an effect of an earlier run.
+    fn check_not_stopped_early(&self, run: &Run) -> Result<(), Status> {
+        let has_stopped_early = run.has_stopped_early()
+            || !self.skipped_ids(run).is_empty()
+            || run.journal.header.gap_since.is_some()
+                && run.reached_steps().len() == 0
+                && run.has_earlier_steps;
+
+        let problem = "the method has failed before a step that an earlier run began";
+        match run.last_error() {
+            _ if !has_stopped_early => Ok(()),
+            Some((_, false)) => Err(statuses::request_failed(problem)),
+            _ => Err(statuses::request_incomplete(problem)),
+        }
+    }
+
     /// Returns the steps that the run has left out, and whose names the journal lacks.
-    fn skipped_ids(&self, run: &Run, writes: &Writes) -> BTreeSet<Uuid> {
-        if writes.logged_only.is_empty() {
+    fn skipped_ids(&self, run: &Run) -> BTreeSet<Uuid> {
+        if run.logged_only.is_empty() {
             return BTreeSet::new();
         }
-        &writes.logged_only - &run.reached_steps().map(|name| self.key().step_id(name)).collect()
+        &run.logged_only - &run.reached_steps().map(|name| self.key().step_id(name)).collect()
     }
 }
 
@@ -183,7 +197,7 @@ impl RequestWithSteps {
     }
 
     /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
-    fn is_final(&self, context: &Context, writes: &Writes, response: &Response) -> Result<bool, Status> {
+    fn is_final(&self, context: &Context, response: &Response) -> Result<bool, Status> {
         let run = self.steps.run.lock();
         run.check_complete()?;
         if response.kind == ResponseKind::Ok || self.has_committed() {
@@ -196,24 +210,14 @@ impl RequestWithSteps {
             return Err(statuses::request_incomplete("the method has failed after a step"));
         }
 
-        let has_stopped_early = run.has_stopped_early()
-            || !self.steps.skipped_ids(&run, writes).is_empty()
-            || run.journal.header.gap_since.is_some() && run.reached_steps().len() == 0;
-        let problem = "the method has failed before a step that an earlier run began";
+        self.steps.check_not_stopped_early(&run)?;
 
-        match run.last_error() {
-            Some((_, false)) if has_stopped_early => Err(statuses::request_failed(problem)),
-            _ if has_stopped_early => Err(statuses::request_incomplete(problem)),
-            Some((step, true)) if response.kind == ResponseKind::AppError && run.has_effect_besides(step) => {
-                // The journal of an outer request would record the error.
-                let is_step = self.steps.key().is_step();
-                if is_step { Err(statuses::passing_error(run.name_of(step))) } else { Ok(false) }
-            }
-            _ => Ok(true),
-        }
+        let has_passing_error =
+            matches!(run.last_error(), Some((step, true)) if run.has_effect_besides(step));
+        Ok(!has_passing_error || response.kind != ResponseKind::AppError)
     }
 
-    fn report_finished(&self, storage: &Storage<'_>, writes: &Writes) {
+    fn report_finished(&self, storage: &Storage<'_>) {
         let (steps, run) = (&self.steps, self.steps.run.lock());
         if !self.request.is_rerun {
             return;
@@ -221,8 +225,8 @@ impl RequestWithSteps {
         storage.records.unfinished.remove(self.request.record);
         log!(info, steps, "a retry has finished a request");
 
-        let ids = steps.skipped_ids(&run, writes).into_iter().map(|id| id.to_string());
-        for step in run.skipped_effects().map(|step| step.name.clone()).chain(ids) {
+        let ids = steps.skipped_ids(&run).into_iter().map(|id| id.to_string());
+        for step in run.skipped_effects().into_iter().map(str::to_owned).chain(ids) {
             log!(
                 warn,
                 steps,
@@ -287,5 +291,9 @@ impl KeyedExecution for RequestWithSteps {
 
     fn check_complete(&self) -> Result<(), Status> {
         self.steps.run.lock().check_complete()
+    }
+
+    fn check_error_is_final(&self) -> Result<(), Status> {
+        self.steps.check_not_stopped_early(&self.steps.run.lock())
     }
 }

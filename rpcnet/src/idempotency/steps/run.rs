@@ -3,15 +3,19 @@
 //! The result of a read or an idempotent call is *provisional* until a later call takes effect. A retry repeats a provisional call, so
 //! "not ready yet" or an expired token cannot block a request for good.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeBounds,
+};
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use super::{
     clock::UnixTime,
     encoding::{RESULTS_BYTES_MAX, SMALL_RESULT_BYTES_MAX},
-    journal::{CallId, CallIndex, CallKind, Journal, Message, Step},
-    replay::Replay,
+    journal::{CallId, CallIndex, CallKind, Journal, Message},
+    replay::{Conflict, Replay},
     statuses,
 };
 use crate::base::{ResponseKind, Status};
@@ -19,14 +23,18 @@ use crate::base::{ResponseKind, Status};
 #[derive(Debug, Default)]
 pub(super) struct Run {
     pub(super) journal: Journal,
+    /// The ids of the steps that only the log of the request has.
+    pub(super) logged_only: BTreeSet<Uuid>,
+    /// Whether an earlier run has left a journal or a log. Most methods that can run again have no steps.
+    pub(super) has_earlier_steps: bool,
     replay: Replay,
     /// The sequence number of the journal at the start of the run.
     number: u64,
     last_reached: Option<usize>,
-    open_steps: BTreeSet<usize>,
+    has_wrong_result: bool,
     provisional: Vec<ProvisionalResult>,
     /// The reads and errors that the journal has got because of a later call, in order.
-    inputs: Vec<CallIndex>,
+    inputs: Vec<ProvisionalResult>,
     effects: BTreeMap<CallIndex, Effect>,
     result_bytes: usize,
     /// The first step without a response, and the error for the outer caller.
@@ -74,7 +82,7 @@ pub(super) enum CallEnd {
 }
 
 impl Run {
-    pub(super) fn new(journal: Journal) -> Self {
+    pub(super) fn new(journal: Journal, logged_only: BTreeSet<Uuid>, has_earlier_steps: bool) -> Self {
         let responses =
             journal.steps().iter().flat_map(|step| &step.calls).filter_map(|call| call.response.as_ref());
         Self {
@@ -82,6 +90,8 @@ impl Run {
             number: journal.header.sequence,
             result_bytes: responses.map(Bytes::len).sum(),
             journal,
+            logged_only,
+            has_earlier_steps,
             ..Self::default()
         }
     }
@@ -94,55 +104,60 @@ impl Run {
         let step = self.journal.find_or_add_step(name, self.number, self.last_reached);
         self.last_reached = Some(step);
 
-        if !self.replay.reach(&self.journal, step) {
+        if !self.replay.reach(step) {
             self.fail(step, statuses::step_failed(name, "is used twice; give each step its own name"), None);
         }
         if has_committed {
             self.fail(step, statuses::step_failed(name, "follows the commit, and can never run"), None);
         }
 
-        if let Some(&added) = self.replay.renamed.get(&step) {
-            self.journal.step_mut(added).is_distinct = true;
-            let problem = format!(
-                "the new step {:?} was mistaken for step {name:?}, which makes an equal call",
-                self.name_of(added)
-            );
-            self.fail(added, statuses::request_incomplete(&problem), None);
-        }
-
         // A fallback for a step with an unknown outcome could take effect beside it.
         self.check_not_failed()?;
-        self.open_steps.insert(step);
+        self.replay.open(&self.journal, step);
         Ok(step)
     }
 
     /// Forgets the calls of a step whose function has failed, as far as no effect depends on them. Returns whether that includes a
     /// keyed call.
     pub(super) fn restart_step(&mut self, step: usize) -> bool {
-        self.replay.restart(&self.journal, step);
-        self.provisional.retain(|result| result.call.step != step);
+        let has_keyed_call = self.withdraw_calls(CallIndex::all_of(step));
+        for result in self.provisional.extract_if(.., |result| result.call.step == step) {
+            self.result_bytes -= result.response.map_or(0, |response| response.len());
+        }
 
+        self.replay.open(&self.journal, step);
+        has_keyed_call
+    }
+
+    /// Removes the calls that have provably not run, and the inputs that only they had. Returns whether one of them is keyed.
+    fn withdraw_calls(&mut self, calls: impl RangeBounds<CallIndex>) -> bool {
         let mut has_keyed_call = false;
-        for (index, _) in
-            self.effects.extract_if(.., |index, effect| index.step == step && !effect.may_have_run)
-        {
+        for (index, _) in self.effects.extract_if(calls, |_, effect| !effect.may_have_run) {
             let call = self.journal.call_mut(index);
             call.sent_at = None;
             has_keyed_call |= call.id.kind == CallKind::Keyed;
+        }
+
+        if !self.effects.values().rev().any(|effect| effect.inputs == self.inputs.len()) {
+            let used = self.effects.values().map(|effect| effect.inputs).max().unwrap_or(0);
+            for result in self.inputs.drain(used..) {
+                self.journal.call_mut(result.call).response = None;
+                self.provisional.push(result);
+            }
         }
         has_keyed_call
     }
 
     /// `error` is the text of the error that the called method has returned.
     pub(super) fn finish_step(&mut self, step: usize, error: Option<String>) {
-        self.open_steps.remove(&step);
+        self.replay.finish(&mut self.journal, step);
         if let Some(text) = error {
             self.last_error = Some(StepError { step, text });
         }
     }
 
     pub(super) fn is_open(&self, step: usize) -> bool {
-        self.open_steps.contains(&step)
+        self.replay.is_open(step)
     }
 
     /// Ends the run without a result. Returns the status of its first failure.
@@ -151,14 +166,29 @@ impl Run {
         self.failure.get_or_insert((StepError { step, text }, status)).1.clone()
     }
 
-    pub(super) fn check_not_failed(&self) -> Result<(), Status> {
+    fn check_not_failed(&self) -> Result<(), Status> {
         self.failure.as_ref().map_or(Ok(()), |(_, status)| Err(status.clone()))
     }
 
     /// Returns the place of a call in the journal.
     pub(super) fn find_call(&mut self, step: usize, id: CallId) -> Result<CallIndex, Status> {
-        let found = self.replay.find_or_add(&mut self.journal, step, id);
-        found.map_err(|problem| self.fail(step, statuses::step_failed(self.name_of(step), problem), None))
+        let status = match self.replay.find_or_add(&mut self.journal, step, id) {
+            Ok(index) => return Ok(index),
+            Err(Conflict::Ambiguous(problem)) => statuses::step_failed(self.name_of(step), problem),
+            Err(Conflict::TakenBy(added)) => {
+                (self.journal.step_mut(added).is_distinct, self.has_wrong_result) = (true, true);
+                let [added, original] = [added, step].map(|step| self.name_of(step));
+                statuses::request_incomplete(&format!(
+                    "the new step {added:?} was mistaken for step {original:?}, which makes an equal call"
+                ))
+            }
+        };
+        Err(self.fail(step, status, None))
+    }
+
+    /// Returns an error if the arguments of a call can depend on the result of another step than the handler has meant.
+    pub(super) fn check_results(&self) -> Result<(), Status> {
+        if self.has_wrong_result { self.check_not_failed() } else { Ok(()) }
     }
 
     /// Adds the start of a call that can change data, and the results on which it can depend. Returns the time of its first attempt,
@@ -239,8 +269,8 @@ impl Run {
         for result in std::mem::take(&mut self.provisional) {
             let is_write = result.kind == ResponseKind::Ok && self.effects.contains_key(&result.call);
             if filter(&result, is_write) {
-                self.journal.call_mut(result.call).response = result.response;
-                self.inputs.extend((!is_write).then_some(result.call));
+                self.journal.call_mut(result.call).response.clone_from(&result.response);
+                self.inputs.extend((!is_write).then_some(result));
             } else {
                 self.provisional.push(result);
             }
@@ -250,7 +280,7 @@ impl Run {
     /// Returns an error if the request must not get a result, because a step has no response in this run.
     pub(super) fn check_complete(&self) -> Result<(), Status> {
         self.check_not_failed()?;
-        if !self.open_steps.is_empty() {
+        if self.replay.has_open_steps() {
             return Err(statuses::request_incomplete("the method has not awaited each step that it began"));
         }
         Ok(())
@@ -260,12 +290,16 @@ impl Run {
         self.replay.reached.keys().map(|step| self.name_of(*step))
     }
 
-    /// Returns the steps of earlier runs that may have taken effect, and that this run has left out.
-    pub(super) fn skipped_effects(&self) -> impl Iterator<Item = &Step> {
-        let steps = self.journal.steps().iter().enumerate();
-        steps
-            .filter(|(index, step)| step.may_have_effect() && !self.replay.has_passed(*index))
-            .map(|(_, step)| step)
+    /// Returns the names of the steps whose calls may have taken effect in an earlier run, and that this run has left out.
+    pub(super) fn skipped_effects(&self) -> BTreeSet<&str> {
+        let effects = self.replay.skipped_calls().filter(|index| self.journal.call(*index).sent_at.is_some());
+
+        // The value of a future covers the calls that it has made.
+        let is_covered = |step| {
+            self.replay.reached.contains_key(&step)
+                && self.journal.calls_of(step).any(|(_, call)| call.id == CallId::FUTURE)
+        };
+        effects.filter(|index| !is_covered(index.step)).map(|index| self.name_of(index.step)).collect()
     }
 
     /// Returns whether the run has ended before an effect of an earlier run. A step before a reached one was removed instead.
@@ -278,7 +312,7 @@ impl Run {
     /// Returns the step that has returned the last error, and whether that error is provisional and untyped.
     pub(super) fn last_error(&self) -> Option<(usize, bool)> {
         let step = self.last_error.as_ref()?.step;
-        let is_own = |call: CallIndex| *self.replay.renamed.get(&call.step).unwrap_or(&call.step) == step;
+        let is_own = |call: CallIndex| *self.replay.moved.get(&call).unwrap_or(&call.step) == step;
         Some((
             step,
             self.provisional
@@ -296,23 +330,13 @@ impl Run {
         self.failure.as_ref().map(|(error, _)| error).or(self.last_error.as_ref())
     }
 
-    /// Prepares the last entry of a run without a result: removes the calls that have not run, and the inputs that only they had.
+    /// Prepares the last entry of a run without a result.
     pub(super) fn interrupt(&mut self) {
         // Otherwise the handler itself can have rejected such a result, and expects another one from a retry.
         if self.cause().is_some() {
             self.record_provisional(|_, is_write| is_write);
         }
 
-        let mut used_inputs = 0;
-        for (index, effect) in std::mem::take(&mut self.effects) {
-            if effect.may_have_run {
-                used_inputs = used_inputs.max(effect.inputs);
-            } else {
-                self.journal.call_mut(index).sent_at = None;
-            }
-        }
-        for index in self.inputs.drain(..).skip(used_inputs) {
-            self.journal.call_mut(index).response = None;
-        }
+        self.withdraw_calls(..);
     }
 }

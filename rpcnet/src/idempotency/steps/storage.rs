@@ -37,11 +37,9 @@ pub(super) struct Storage<'a> {
 pub(super) struct Writes {
     /// Whether the request has a journal or a log.
     pub(super) has_begun: bool,
-    /// The steps that only the log has.
-    pub(super) logged_only: BTreeSet<Uuid>,
     /// The steps in the log of a store without journals. `None` if there is no log.
     logged: Option<BTreeSet<Uuid>>,
-    /// The last entry, if its write has failed or was dropped. It can still arrive, so no further effect may start.
+    /// The last entry, if its write has failed. It can still arrive, so no further effect may start.
     unconfirmed: Option<Entry>,
     pub(super) has_ended: bool,
 }
@@ -64,8 +62,8 @@ impl Storage<'_> {
 
         writes.has_begun = journal.exists() || log.is_some();
         writes.logged = log.map(|log| log.ids);
-        writes.logged_only = &writes.logged.clone().unwrap_or_default() - &self.keyed_effects(&journal);
-        *self.run.lock() = Run::new(journal);
+        let logged_only = &writes.logged.clone().unwrap_or_default() - &self.keyed_effects(&journal);
+        *self.run.lock() = Run::new(journal, logged_only, writes.has_begun);
 
         // The claim has extended the life of the request, and its rollback record must last as long.
         match self.journals().filter(|_| writes.has_begun) {
@@ -173,16 +171,18 @@ impl Storage<'_> {
         Ok(())
     }
 
-    /// Ends the writes of a run. A failure has the effect of a crash at this point.
+    /// Ends the writes of a run. A journal without an effect is needed too, because it proves that none has started.
+    ///
+    /// A failure has the effect of a crash at this point.
     pub(super) async fn close(&self, writes: &mut Writes, is_finished: bool) {
         writes.has_ended = true;
-        if is_finished || !writes.has_begun {
+        if is_finished {
             return;
         }
 
         if let (Some(journals), Some(store)) = (self.journals(), &self.records.store) {
             let _ = self.write_entry(journals, writes, true, store.finish_timeout()).await;
-        } else {
+        } else if writes.has_begun || self.local.make_room(now(), self.records.limits.window) {
             let entry = self.run.lock().journal.single_entry(UnixTime::now());
             self.local.insert(now(), self.request.record, entry.encode().into());
             let _ = self.append_to_log(writes).await;
@@ -199,7 +199,7 @@ impl Storage<'_> {
         let entry = self.run.lock().journal.next_entry(UnixTime::now(), writes.unconfirmed.take());
         let (Some(entry), Some(claimed)) = (entry, &self.request.store_record) else { return Ok(()) };
 
-        let rollback_record = has_rollback_record.then(|| self.log().rollback_record(&self.summary(writes)));
+        let rollback_record = has_rollback_record.then(|| self.log().rollback_record(&self.summary()));
         let write = JournalEntry {
             record: claimed.record,
             fence: claimed.fence,
@@ -221,7 +221,7 @@ impl Storage<'_> {
             return Ok(());
         }
 
-        let mut entry = self.summary(writes);
+        let mut entry = self.summary();
         entry.ids.retain(|id| writes.logged.as_ref().is_none_or(|logged| !logged.contains(id)));
         if writes.logged.is_none() || !entry.ids.is_empty() {
             self.log().append(&entry).await?;
@@ -234,10 +234,10 @@ impl Storage<'_> {
         Ok(())
     }
 
-    fn summary(&self, writes: &Writes) -> LoggedSteps {
-        let journal = &self.run.lock().journal;
+    fn summary(&self) -> LoggedSteps {
+        let Run { journal, logged_only, .. } = &*self.run.lock();
         let first_run_at = journal.header.first_run_at.unwrap_or_else(UnixTime::now);
-        LoggedSteps { first_run_at, ids: &self.keyed_effects(journal) | &writes.logged_only }
+        LoggedSteps { first_run_at, ids: &self.keyed_effects(journal) | logged_only }
     }
 
     fn keyed_effects(&self, journal: &Journal) -> BTreeSet<Uuid> {

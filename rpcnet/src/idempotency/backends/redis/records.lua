@@ -10,7 +10,7 @@
 --                 For `time_since_loss`: stat_restored
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
---                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal)
+--                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal), k (its rollback record)
 --   running       sorted set: running records by the time at which their lease expires
 --   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. Earlier releases
 --                 write the end time, and delete a record when their window has passed since this score
@@ -37,6 +37,8 @@ local DEFAULT_WINDOW = 300000
 local RELEASED_DURATION = 900000
 -- After a promotion, the former primary accepts writes until it is demoted, which takes Sentinel about 10 s. They are all lost.
 local FAILOVER_DURATION = 15000
+-- A rollback record ends with its request. Release 0.2.3 cannot renew it in a full store, so it also outlasts the window by this time.
+local ROLLBACK_DURATION = 86400000
 local INDEXED_PER_BATCH = 1000
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
 
@@ -201,6 +203,28 @@ local function remove_from_ended(record, caller)
     redis.call('ZREM', key('ended:' .. caller), record)
 end
 
+-- No call has this record, so the store has not forgotten anything.
+local function delete_rollback_record(record)
+    local row = redis.call('HMGET', key('r:' .. record), 'c', 'a')
+    if not row[1] then return end
+
+    if row[2] then delete_response(record, row[1], #row[2]) end
+    remove_from_ended(record, row[1])
+    redis.call('ZREM', key('running'), record)
+    redis.call('DEL', key('r:' .. record))
+    add_entries(row[1], -1)
+end
+
+local function delete_journal(record)
+    local index = 0
+    while redis.call('HDEL', key('r:' .. record), 'j' .. index) == 1 do index = index + 1 end
+    if index == 0 then return end
+
+    redis.call('ZREM', key('journals'), record)
+    local rollback_record = redis.call('HGET', key('r:' .. record), 'k')
+    if rollback_record then delete_rollback_record(rollback_record) end
+end
+
 local function delete_record(record)
     local row = redis.call('HMGET', key('r:' .. record), 's', 'c', 'e')
     if not row[2] then
@@ -210,6 +234,7 @@ local function delete_record(record)
     end
 
     if row[1] == RESPONDED then delete_response(record, row[2], redis.call('HSTRLEN', key('r:' .. record), 'a')) end
+    if row[1] == OUTCOME_UNKNOWN then delete_journal(record) end
     remove_from_ended(record, row[2])
     redis.call('DEL', key('r:' .. record))
     add_entries(row[2], -1)
@@ -286,7 +311,9 @@ local function expire_records(count_max)
     local before = entries
     for _, record in ipairs(due('ended', now, count_max)) do
         local expiry, caller = expiry_of(record)
-        if expiry <= now then delete_record(record) else set_expiry(record, caller, expiry) end
+        if expiry > now then set_expiry(record, caller, expiry)
+        -- A rollback record can have ended with its request in this loop.
+        elseif caller or redis.call('ZSCORE', key('ended'), record) then delete_record(record) end
     end
     return entries < before
 end
@@ -425,17 +452,15 @@ local function claim(caller, fingerprint, first_attempt_age, rerun, token, forme
     return set_running(caller, token, may_have_run and '1' or '0')
 end
 
--- Writes a record with a response, also if the store is full.
-local function replace_record(record, fingerprint, caller, response)
-    local row = redis.call('HMGET', key('r:' .. record), 'c', 'a')
-    if row[2] then delete_response(record, row[1], #row[2]) end
-    if not row[1] then
-        make_room(caller)
-        add_entries(caller, 1)
-    end
+-- Also writes it if the store is full.
+local function write_rollback_record(record, fingerprint, caller, response)
+    delete_rollback_record(record)
+    make_room(caller)
+    add_entries(caller, 1)
 
-    redis.call('HSET', key('r:' .. record), 'f', fingerprint, 'c', row[1] or caller, 'n', 0, 'w', integer(window))
-    set_ended(record, row[1] or caller, RESPONDED, response)
+    redis.call('HSET', key('r:' .. record), 'f', fingerprint, 'c', caller, 'n', 0, 'w', integer(window + ROLLBACK_DURATION))
+    set_ended(record, caller, RESPONDED, response)
+    if redis.call('HGET', key('r:' .. id), 's') then redis.call('HSET', key('r:' .. id), 'k', record) end
 end
 
 local function write_journal(fence, index, entry, rollback_record)
@@ -444,14 +469,8 @@ local function write_journal(fence, index, entry, rollback_record)
 
     redis.call('HSET', key('r:' .. id), 'j' .. index, entry)
     redis.call('ZADD', key('journals'), integer(now + window), id)
-    if rollback_record[1] ~= '' then replace_record(unpack(rollback_record)) end
+    if rollback_record[1] ~= '' then write_rollback_record(unpack(rollback_record)) end
     return { 'written' }
-end
-
-local function delete_journal()
-    local index = 0
-    while redis.call('HDEL', key('r:' .. id), 'j' .. index) == 1 do index = index + 1 end
-    if index > 0 then redis.call('ZREM', key('journals'), id) end
 end
 
 -- Records the outcome of the execution with this fence. This is also allowed after its lease has expired, as long as the request
@@ -466,7 +485,7 @@ local function finish(fence, outcome, response)
         redis.call('DEL', key('r:' .. id))
         add_entries(row[3], -1)
     elseif outcome == 'responded' then
-        delete_journal()
+        delete_journal(id)
         set_ended(id, row[3], RESPONDED, response)
     else
         set_ended(id, row[3], OUTCOME_UNKNOWN)
