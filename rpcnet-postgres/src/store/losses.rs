@@ -13,10 +13,11 @@ use crate::error::DatabaseError;
 
 const FORGOTTEN: &str = "(extract(epoch FROM forgotten) * 1000000)::bigint";
 
-/// Calls the function `expire`, and returns its result. Writes nothing while no record is due.
+/// Calls the function `expire`, and returns its result. Writes nothing while nothing is due.
 pub(super) async fn expire(database: &Database, rows_max: i32) -> Result<PgRow, DatabaseError> {
     let schema = &database.schema;
-    let is_due = format!("(SELECT min(check_at) <= now() FROM {schema}.records)");
+    let is_due =
+        format!("(SELECT min(check_at) <= now() FROM {schema}.records) OR EXISTS (TABLE {schema}.renewals)");
     let is_locked = "current_setting('rpcnet.is_locked') = '1'";
 
     // The lock keeps a loss from happening between the two notes, where it would count as an expiry.
@@ -25,7 +26,7 @@ pub(super) async fn expire(database: &Database, rows_max: i32) -> Result<PgRow, 
          SELECT set_config('rpcnet.is_locked', count(*)::text, true) \
              FROM (SELECT FROM {schema}.record_store WHERE {is_due} FOR UPDATE SKIP LOCKED) locked; \
          {}; \
-         SELECT set_config('rpcnet.expired', CASE WHEN {is_locked} THEN {schema}.expire({rows_max}) ELSE 0 END::text, true); \
+         SELECT set_config('rpcnet.expired', {schema}.expire(CASE WHEN {is_locked} THEN {rows_max} ELSE 0 END)::text, true); \
          {}; \
          SELECT current_setting('rpcnet.expired')::integer",
         note_sql(schema, "lost", is_locked),

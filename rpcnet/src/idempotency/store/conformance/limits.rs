@@ -216,7 +216,7 @@ async fn full_store_accepts_and_keeps_a_journal(open_cache: OpenCache<'_>) {
     let fence = start_run(&store, &claim).await;
     assert!(!has_room(2, true).await, "only a journal reserves room");
 
-    let mut entry = journals::entry_of(&claim, fence, 0, b"paid");
+    let mut entry = entry_of(&claim, fence, 0, b"paid");
     entry.rollback_record = Some((store_and_claim(&cache, 9, b"").1, response(1)));
     store.journals().unwrap().write_journal(&entry).await.unwrap();
     store.finish(claim.record, fence, &RequestOutcome::Unknown).await.unwrap();
