@@ -35,6 +35,9 @@ use super::{
 };
 use crate::{base::add_clamped, endpoint::Endpoint, metrics, registry::Snapshot};
 
+/// A shorter wait is not worth two writes to the journal of a step.
+const JOURNALED_WAIT_MIN: Duration = Duration::from_millis(100);
+
 /// A running call.
 pub(super) struct Driver<'a> {
     plan: Plan<'a>,
@@ -145,7 +148,9 @@ impl<'a> Driver<'a> {
                     }
                 }
                 Step::Wait { until } => {
-                    wait_for_change(registry.watch(), snapshot, until.into()).await;
+                    if let Err(status) = Box::pin(self.wait(snapshot, until.into())).await {
+                        return self.finish(Err(status));
+                    }
                     self.plan.handle_waited(now() - step_at);
                 }
                 Step::Finish(result) => return self.finish(result),
@@ -156,6 +161,20 @@ impl<'a> Driver<'a> {
 
     pub(super) fn into_report(self, failure: Option<&Status>) -> CallReport {
         self.plan.into_report(now(), failure)
+    }
+
+    /// Waits until this time, or until the registry has changed.
+    async fn wait(&mut self, snapshot: Arc<Snapshot>, until: Instant) -> Result<(), Status> {
+        let Call { shared, request, .. } = self.plan.call();
+        let wait = wait_for_change(shared.registry.watch(), snapshot, until);
+
+        let is_unsent = request.tracking_id().is_some_and(|id| shared.request_ids.first_target(id).is_none())
+            && request.options.get_first_sent_at().is_none();
+        if is_unsent && until >= Instant::now() + JOURNALED_WAIT_MIN {
+            return request.wait_unsent(Box::pin(wait)).await;
+        }
+        wait.await;
+        Ok(())
     }
 
     /// Hands the request id over to `target`, and sends the call there or to the worker that has its record.

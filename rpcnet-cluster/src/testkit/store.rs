@@ -131,7 +131,7 @@ impl TestStore {
     ///
     /// Returns an error if the record of the call is not in this store, if the store is unavailable, or if a rerun has taken over.
     pub async fn commit<T: Serialize>(&self, context: &Context, response: &T) -> Result<(), StoreError> {
-        let claimed = ClaimedRecord::from_context(context, self)?;
+        let claimed = ClaimedRecord::for_success(context, self)?;
         let outcome = RequestOutcome::Responded(StoredResponse::from_result(Ok::<_, &()>(response))?);
 
         claimed.report(RequestOutcome::Unknown);

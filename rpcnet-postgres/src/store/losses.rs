@@ -13,7 +13,7 @@ use crate::error::DatabaseError;
 
 const FORGOTTEN: &str = "(extract(epoch FROM forgotten) * 1000000)::bigint";
 
-/// Calls the function `expire`, and returns its result. Writes nothing while nothing is due.
+/// Calls the function `expire`, and returns its result. An idle store takes no lock.
 pub(super) async fn expire(database: &Database, rows_max: i32) -> Result<PgRow, DatabaseError> {
     let schema = &database.schema;
     let is_due =

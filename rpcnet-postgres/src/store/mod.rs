@@ -145,7 +145,8 @@ impl PostgresStore {
     }
 
     /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
-    /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`.
+    /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`, unless a rerun has not
+    /// come as far as the [steps](Context::step) of an earlier run.
     ///
     /// Either the data and the record both exist, and a repeat gets the result, or neither exists. So a method with
     /// `#[rpc(on_unknown = "rerun")]` changes its data exactly once within [`PostgresSettings::window`], even if servers crash or pause.
@@ -163,10 +164,10 @@ impl PostgresStore {
         transaction: Transaction<'static, Postgres>,
         result: Result<T, E>,
     ) -> Result<Result<T, E>, CommitError> {
-        if result.is_err() {
-            ClaimedRecord::check_error_is_final(context)?;
-        }
-        let claimed = ClaimedRecord::from_context(context, self)?;
+        let claimed = match result {
+            Ok(_) => ClaimedRecord::for_success(context, self)?,
+            Err(_) => ClaimedRecord::from_context(context, self)?,
+        };
         let response = StoredResponse::from_result(result.as_ref())?;
 
         commit::commit(&self.records, &claimed, transaction, response).await?;

@@ -458,6 +458,7 @@ mod tests {
         let step = StepCall {
             caller: OnBehalfOf::new("web"),
             rejected_at: None,
+            step: None,
             attempts: parking_lot::Mutex::default(),
         };
         let mut request = Request::untyped("Bank/pay", "", CallOptions::new());

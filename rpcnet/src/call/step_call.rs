@@ -1,6 +1,9 @@
 //! The link between a generated client and the step that calls it.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{Arc, Weak},
+    time::Instant,
+};
 
 use parking_lot::Mutex;
 
@@ -24,6 +27,9 @@ pub(crate) type SendCall<'a> = Box<dyn FnOnce(Request) -> CallFuture<'a> + Send 
 pub(crate) trait StepInvoker: Send + Sync {
     /// Replays a call from the journal, or sends and records it.
     fn invoke(self: Arc<Self>, request: Request, send: SendCall<'_>) -> CallFuture<'_>;
+
+    /// Writes to the journal whether the keyed call of the step is only waiting for a worker.
+    fn set_waiting(&self, is_waiting: bool) -> BoxFuture<'_, Result<(), Status>>;
 }
 
 #[inline]
@@ -39,6 +45,8 @@ pub(crate) struct StepCall {
     /// The last time at which the called method has rejected the call as not executed.
     pub(crate) rejected_at: Option<Instant>,
     pub(crate) attempts: Mutex<Attempts>,
+    /// `Some` for a keyed call whose request id has not run before.
+    pub(crate) step: Option<Weak<dyn StepInvoker>>,
 }
 
 impl StepCall {
@@ -50,6 +58,30 @@ impl StepCall {
             prior.first_sent_at = prior.first_sent_at.max(rejected_at);
         }
         Some(prior)
+    }
+}
+
+impl Request {
+    /// Awaits `wait`, for a call that has not run and has no running attempt. If it belongs to a step, its journal shows that meanwhile,
+    /// so a crash leaves no unknown outcome. For `rpcnet-cluster`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the call must not be sent.
+    #[doc(hidden)]
+    pub fn wait_unsent<'a>(&self, wait: BoxFuture<'a, ()>) -> BoxFuture<'a, Result<(), Status>> {
+        let call = self.options.step().filter(|call| !call.attempts.lock().may_have_run);
+        let step = call.and_then(|call| call.step.as_ref()?.upgrade());
+
+        Box::pin(async move {
+            let Some(step) = step else {
+                wait.await;
+                return Ok(());
+            };
+            step.set_waiting(true).await?;
+            wait.await;
+            step.set_waiting(false).await
+        })
     }
 }
 

@@ -90,7 +90,10 @@ async fn orders_that_fill_the_store_finish_and_the_others_are_not_charged() {
         .count();
 
     shop.books.can_ship.store(true, Relaxed);
-    let finished = shop.place(80).await.into_iter().flatten().count();
+    let mut finished = 0;
+    for number in 1..=80 {
+        finished += usize::from(shop.checkout.place(Uuid::from_u128(number)).await.is_ok());
+    }
     assert!((1..80).contains(&begun));
     assert_eq!([finished, shop.books.charges.load(Relaxed)], [begun; 2]);
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use rpcnet::{Code, prelude::*};
+use rpcnet::prelude::*;
 use rpcnet_cluster::ResilientClient;
 use tokio::{sync::Mutex, task::JoinSet, time::sleep};
 
@@ -35,8 +35,8 @@ impl Outbox {
         }
         let result = self.checkout.with(options).place(id, cents).await;
 
-        // A typed error is final. An order with `FailedPrecondition` needs a person, and the log of checkout has it.
-        if matches!(result.as_ref().err().and_then(CallError::code), None | Some(Code::FailedPrecondition)) {
+        // Retries keep the journal alive, also while an order waits for a corrected release.
+        if matches!(result, Ok(_) | Err(CallError::App(_))) {
             self.orders.lock().await.remove(&id);
         }
         result

@@ -133,12 +133,25 @@ async fn a_call_that_moves_out_of_its_step_does_not_run_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_cannot_be_committed_before_the_effect_of_an_earlier_run() {
+async fn only_a_success_can_be_committed_before_the_effect_of_an_earlier_run() {
     let mut shop = changed(&[("charge", 5)], &[]).await;
+    let store = shop.cluster.store();
+    shop.deploy(move |ctx, _| {
+        let store = store.clone();
+        async move {
+            rpcnet::store::ClaimedRecord::from_context(&ctx, &store).unwrap_err();
+            Ok(store.commit(&ctx, &9).await.and(Ok(9))?)
+        }
+    })
+    .await;
+    assert_eq!(shop.place().await.unwrap(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_moves_to_a_parallel_step_does_not_run_again() {
+    let mut shop = changed(&[("order", 5)], &[]).await;
     shop.deploy(async |ctx, tiers| {
-        rpcnet::store::ClaimedRecord::check_error_is_final(&ctx).unwrap_err();
-        plain_order(ctx.clone(), tiers).await?;
-        Ok(rpcnet::store::ClaimedRecord::check_error_is_final(&ctx).and(Ok(0))?)
+        tokio::join!(ctx.step("order", |_| tiers.price()), plain_order(ctx.clone(), tiers.clone())).1
     })
     .await;
     shop.assert_finishes(&[5]).await;

@@ -42,3 +42,15 @@ async fn a_value_is_stored_before_the_handler_gets_it() {
     shop.deploy(async |ctx, _| Ok(ctx.record_step("draw", async |_| Ok(2)).await?)).await;
     assert_eq!(shop.place().await.unwrap(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_later_step_does_not_get_the_result_of_an_equal_call_in_a_replayed_future() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.interrupt(SECOND, async |ctx, tiers| {
+        let payments = &tiers;
+        ctx.record_step("deposit", |id| async move { Ok(payments.charge(id, 5).await?) }).await?;
+        if ctx.is_rerun() { plain_order(ctx, tiers).await } else { Err(ctx.not_executed("not ready".into())) }
+    })
+    .await;
+    shop.assert_finishes(&[5, 5]).await;
+}

@@ -49,6 +49,16 @@ struct Books {
 #[derive(Clone, Default)]
 struct Services(Arc<Mutex<Books>>);
 
+impl Services {
+    async fn start(&self, app: TestAppBuilder) -> TestApp {
+        let service = BackendServer::new(self.clone());
+        let wire = |settings: AppBuilder| async move {
+            rpcnet::Result::<_>::Ok(settings.bind().await?.service(service))
+        };
+        app.start(|settings| Box::pin(wire(settings))).await.unwrap()
+    }
+}
+
 impl Backend for Services {
     async fn price(&self) -> rpcnet::Result<u64> {
         let mut books = self.0.lock();
@@ -120,6 +130,7 @@ async fn plain_order(ctx: Context, tiers: Tiers) -> rpcnet::Result<u64> {
 struct Shop {
     cluster: TestCluster,
     services: Services,
+    backend: TestApp,
     checkouts: Vec<TestApp>,
     client: ResilientClient,
 }
@@ -132,15 +143,10 @@ impl Shop {
     async fn start(backend: fn(&TestCluster) -> TestAppBuilder) -> Self {
         discard_other_logs();
         let (cluster, services) = (TestCluster::new(1), Services::default());
-        let service = BackendServer::new(services.clone());
+        let backend = services.start(backend(&cluster)).await;
 
-        let wire = |settings: AppBuilder| async move {
-            rpcnet::Result::<_>::Ok(settings.bind().await?.service(service))
-        };
-        backend(&cluster).start(|settings| Box::pin(wire(settings))).await.unwrap();
-
-        let client = cluster.app("web").connect().await.unwrap().client();
-        Self { cluster, services, checkouts: Vec::new(), client }
+        let client = cluster.app("web").start(|settings| Box::pin(settings.join())).await.unwrap().client();
+        Self { cluster, services, backend, checkouts: Vec::new(), client }
     }
 
     /// Kills the checkout, and starts one with this handler.

@@ -220,3 +220,37 @@ async fn a_step_that_is_not_polled_blocks_no_other_one() {
     .await;
     shop.assert_finishes(&[5, 1]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_while_a_step_waits_for_a_worker_needs_no_record_of_its_service() {
+    let mut shop = Shop::start(|cluster| cluster.app("backend")).await;
+    shop.interrupt(SECOND, plain_order).await;
+    shop.backend.drain().await.unwrap();
+    shop.crash_after(3 * SECOND / 2).await;
+
+    shop.services.start(shop.cluster.app("backend-2")).await;
+    shop.deploy(plain_order).await;
+    shop.assert_finishes(&[5]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_has_waited_for_a_worker_is_in_the_journal_again_before_it_is_sent() {
+    let mut shop = Shop::start(|cluster| cluster.app("backend")).await;
+    shop.deploy(|ctx, tiers| charge_and_ship(ctx, tiers, SLOW)).await;
+    shop.backend.drain().await.unwrap();
+
+    let charge_starts = async {
+        sleep(SECOND).await;
+        shop.services.start(shop.cluster.app("backend-2")).await;
+        while shop.services.0.lock().charges.is_empty() {
+            sleep(SECOND / 10).await;
+        }
+    };
+    tokio::select! {
+        result = shop.place() => panic!("{result:?}"),
+        () = charge_starts => {}
+    }
+
+    shop.deploy(|ctx, tiers| charge_and_ship(ctx, tiers, SLOW + 1)).await;
+    shop.assert_finishes(&[SLOW]).await;
+}

@@ -56,3 +56,21 @@ async fn a_server_without_a_store_warns_once() {
     }
     assert_eq!(warnings.text().matches("the journals of steps are only in memory").count(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_typed_error_that_ends_a_paid_order_is_logged() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.deploy(async |ctx, tiers| {
+        charge(&ctx, &tiers, "charge", 5).await?;
+        ctx.step("address", |_| tiers.check_address()).await.map_err(|error| error.to_string())?;
+        Ok(5)
+    })
+    .await;
+
+    let warnings = Warnings::capture();
+    shop.place().await.unwrap_err();
+    assert_contains(
+        warnings.text(),
+        &["has ended a request after an effect", &format!(r#"{ID} step="address""#)],
+    );
+}

@@ -43,8 +43,22 @@ impl ClaimedRecord {
     /// # Errors
     ///
     /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`. Returns
-    /// [`StoreError::Unavailable`] while a [step](crate::Context::step) has no response.
+    /// [`StoreError::Unavailable`] while a [step](crate::Context::step) has no response, and before a rerun has come as far as the
+    /// effects of earlier runs. An `Err` that is committed there would refuse a paid order for good.
     pub fn from_context(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
+        context
+            .running_request()
+            .map_or(Ok(()), KeyedExecution::check_error_is_final)
+            .map_err(StoreError::unavailable)?;
+        Self::for_success(context, store)
+    }
+
+    /// Returns the record for the commit of an `Ok`, also if the handler no longer has the last steps of an earlier run.
+    ///
+    /// # Errors
+    ///
+    /// Otherwise the same as for [`from_context`](Self::from_context).
+    pub fn for_success(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
         context
             .running_request()
             .map_or(Ok(()), KeyedExecution::check_complete)
@@ -52,19 +66,6 @@ impl ClaimedRecord {
 
         let record = Self::of_handler(context).filter(|record| record.store_secret == store.secret());
         record.inspect(|record| record.mark_taken()).cloned().ok_or(StoreError::ForeignContext)
-    }
-
-    /// Checks that the handler with this context may commit an `Err`. Call it before [`from_context`](Self::from_context).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StoreError::Unavailable`] if an earlier run has taken effect in a [step](crate::Context::step) that this one has not
-    /// reached yet. The error would refuse a paid order for good.
-    pub fn check_error_is_final(context: &Context) -> Result<(), StoreError> {
-        context
-            .running_request()
-            .map_or(Ok(()), KeyedExecution::check_error_is_final)
-            .map_err(StoreError::unavailable)
     }
 
     pub(crate) fn of_handler(context: &Context) -> Option<&Self> {

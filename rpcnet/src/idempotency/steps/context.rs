@@ -83,7 +83,8 @@ impl Context {
             let Some(pause) = pauses.next().filter(|_| retries) else {
                 let text =
                     calls.error.filter(|_| calls.was_rejected).unwrap_or_else(|| cause.message().to_owned());
-                step.run().fail(step.index, statuses::step_incomplete(name, &cause), Some(text));
+                let has_gap = step.run().journal.header.gap_since.is_some();
+                step.run().fail(step.index, statuses::step_incomplete(name, &cause, has_gap), Some(text));
                 return Err(cause
                     .with_executed(Executed::Unknown)
                     .with_context(format_args!("step {name:?}"))

@@ -23,6 +23,7 @@ use crate::{
     },
     descriptor::MethodLayout,
     idempotency::values::share_owner,
+    transport::BoxFuture,
 };
 
 pub(super) struct OpenStep {
@@ -38,6 +39,7 @@ pub(super) struct MadeCalls {
     pub(super) has_call: bool,
     has_effect: bool,
     has_keyed_call: bool,
+    sent_keyed_call: Option<CallIndex>,
     pub(super) lacks_keyed_response: bool,
     /// Whether a method has marked its error as not executed.
     pub(super) was_rejected: bool,
@@ -116,7 +118,7 @@ impl OpenStep {
         self.run().end_call(index, CallEnd::Responded(response.kind, recorded));
     }
 
-    async fn call(&self, mut request: Request, send: SendCall<'_>) -> Result<Response, Status> {
+    async fn call(self: &Arc<Self>, mut request: Request, send: SendCall<'_>) -> Result<Response, Status> {
         let id = self.add_call(&request)?;
         let method = request.layout;
 
@@ -198,21 +200,26 @@ impl OpenStep {
 
     /// Returns the response, and whether it is an error that its method has marked as not executed.
     async fn send(
-        &self,
+        self: &Arc<Self>,
         index: CallIndex,
         mut request: Request,
         send: SendCall<'_>,
     ) -> Result<(Response, bool), Status> {
+        let (may_have_run_before, is_keyed) = (self.run().send(index), request.request_id.is_some());
+        if is_keyed {
+            self.calls.lock().sent_keyed_call = Some(index);
+        }
+
         let caller = share_owner(self.request().steps.key().caller).unwrap_or_default();
         let call = Arc::new(StepCall {
             caller: OnBehalfOf::new(&caller[..caller.floor_char_boundary(OnBehalfOf::BYTES_MAX)]),
             rejected_at: self.run().journal.call(index).rejected_at.map(UnixTime::to_instant),
             attempts: Mutex::default(),
+            step: (is_keyed && !may_have_run_before).then(|| Arc::downgrade(self) as _),
         });
         request.options.set_step(Arc::clone(&call));
 
         let (method, sent_at) = (request.layout, UnixTime::now());
-        let may_have_run_before = self.run().send(index);
         // The calls of a layer, such as that for a token, are not part of the step.
         let result = STEP.scope(None, async { send(request).await }).await;
 
@@ -243,6 +250,24 @@ fn request_of(context: &Context) -> &RequestWithSteps {
 impl StepInvoker for OpenStep {
     fn invoke(self: Arc<Self>, request: Request, send: SendCall<'_>) -> CallFuture<'_> {
         Box::pin(async move { self.call(request, send).await })
+    }
+
+    fn set_waiting(&self, is_waiting: bool) -> BoxFuture<'_, Result<(), Status>> {
+        Box::pin(async move {
+            let Some(index) = self.calls.lock().sent_keyed_call else { return Ok(()) };
+            if is_waiting {
+                self.run().withdraw_waiting(index);
+            } else {
+                let message = self.run().journal.call(index).message.clone();
+                self.run().start_effect(UnixTime::now(), self.index, index, message);
+            }
+
+            self.save().await.map_err(|status| status.with_executed(Executed::No))?;
+            if !is_waiting {
+                self.run().send(index);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -13,7 +13,7 @@ pub(super) struct Replay {
     pub(super) reached: BTreeMap<usize, usize>,
     /// Each call that the run has made under another name, with the step of that name.
     pub(super) moved: BTreeMap<CallIndex, usize>,
-    /// The recorded calls whose steps this run has not reached, or has finished without them.
+    /// The recorded calls that this run has not repeated.
     unclaimed: CallsById,
     open: BTreeMap<usize, OpenCalls>,
     /// The keyed calls whose steps now have other arguments.
@@ -56,17 +56,12 @@ impl Replay {
     pub(super) fn open(&mut self, journal: &Journal, step: usize) {
         let mut calls = OpenCalls::default();
         for (index, call) in journal.calls_of(step) {
-            self.unclaimed.entry(call.id).or_default().remove(&index);
             calls.unused.entry(call.id).or_default().insert(index);
             calls.unique.extend((call.is_unique || call.id.kind == CallKind::Keyed).then_some(call.id));
         }
 
         let earlier = self.open.insert(step, calls).unwrap_or_default();
-        for index in earlier
-            .made
-            .into_iter()
-            .filter(|index| index.step != step && !self.open.contains_key(&index.step))
-        {
+        for index in earlier.made.into_iter().filter(|index| index.step != step) {
             self.moved.remove(&index);
             self.unclaimed.entry(journal.call(index).id).or_default().insert(index);
         }
@@ -74,11 +69,10 @@ impl Replay {
 
     pub(super) fn finish(&mut self, journal: &mut Journal, step: usize) {
         let OpenCalls { unused, made, .. } = self.open.remove(&step).unwrap_or_default();
-        for (id, indexes) in unused {
-            self.unclaimed
-                .entry(id)
-                .or_default()
-                .extend(indexes.into_iter().filter(|index| !self.moved.contains_key(index)));
+
+        // The value of a future covers the calls that it has made.
+        if made.iter().any(|index| journal.call(*index).id == CallId::FUTURE) {
+            unused.into_values().flatten().for_each(|index| self.claim(journal.call(index).id, index));
         }
 
         let mut unique = BTreeMap::new();
@@ -146,8 +140,13 @@ impl Replay {
             self.displaced.insert(recorded);
         }
 
+        self.claim(recorded, index);
         self.open.entry(step).or_default().made.push(index);
         Ok(index)
+    }
+
+    fn claim(&mut self, id: CallId, index: CallIndex) {
+        self.unclaimed.entry(id).and_modify(|indexes| _ = indexes.remove(&index));
     }
 
     fn take_own(&mut self, step: usize, id: CallId) -> Option<CallIndex> {
@@ -164,21 +163,18 @@ impl Replay {
     fn take_moved(&mut self, journal: &Journal, step: usize, id: CallId) -> Option<CallIndex> {
         // Only its name identifies a future.
         let steps = journal.steps();
-        let candidates = self
-            .unclaimed
-            .get_mut(&id)
-            .filter(|_| !steps[step].is_distinct && id.kind != CallKind::Future)?;
+        let candidates =
+            self.unclaimed.get(&id).filter(|_| !steps[step].is_distinct && id.kind != CallKind::Future)?;
 
         // Two steps of one run are different, unless one of them now makes other calls.
         let has_changed = self.open.get(&step)?.unused.values().any(|unused| !unused.is_empty());
         let may_be_same = |other: usize| {
             has_changed
-                || self.reached.contains_key(&other)
+                || self.reached.contains_key(&other) && !self.open.contains_key(&other)
                 || steps[other].first_run != steps[step].first_run
         };
-        let index = *candidates.iter().find(|index| may_be_same(index.step))?;
+        let index = *candidates.iter().find(|index| index.step != step && may_be_same(index.step))?;
 
-        candidates.remove(&index);
         self.moved.insert(index, step);
         Some(index)
     }

@@ -152,10 +152,10 @@ impl Steps {
                 && run.has_earlier_steps;
 
         let problem = "the method has failed before a step that an earlier run began";
-        match run.last_error() {
+        match run.ends_with_final_error() {
             _ if !has_stopped_early => Ok(()),
-            Some((_, false)) => Err(statuses::request_failed(problem)),
-            _ => Err(statuses::request_incomplete(problem)),
+            true => Err(statuses::request_failed(problem)),
+            false => Err(statuses::request_incomplete(problem)),
         }
     }
 
@@ -212,9 +212,23 @@ impl RequestWithSteps {
 
         self.steps.check_not_stopped_early(&run)?;
 
-        let has_passing_error =
-            matches!(run.last_error(), Some((step, true)) if run.has_effect_besides(step));
-        Ok(!has_passing_error || response.kind != ResponseKind::AppError)
+        let untyped = run.error_after_effect(ResponseKind::AppError);
+        if untyped.is_some() && response.kind == ResponseKind::AppError {
+            return Ok(false);
+        }
+
+        // No later step has undone the effect, so a person may have to.
+        if let Some(cause) = untyped.or_else(|| run.error_after_effect(ResponseKind::TypedError)) {
+            let (step, error) = (run.name_of(cause.step), truncate_text(&cause.text, ERROR_BYTES_MAX));
+            log!(
+                warn,
+                self.steps,
+                step,
+                error,
+                "a typed error has ended a request after an effect; mark passing errors with `not_executed`"
+            );
+        }
+        Ok(true)
     }
 
     fn report_finished(&self, storage: &Storage<'_>) {

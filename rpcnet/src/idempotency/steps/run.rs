@@ -39,8 +39,8 @@ pub(super) struct Run {
     result_bytes: usize,
     /// The first step without a response, and the error for the outer caller.
     failure: Option<(StepError, Status)>,
-    /// The last step that has returned the error of its method.
-    last_error: Option<StepError>,
+    /// The steps that have returned the errors of their methods.
+    errors: BTreeMap<usize, StepError>,
 }
 
 /// The error of a step, for the log.
@@ -129,6 +129,12 @@ impl Run {
         has_keyed_call
     }
 
+    /// Removes a call that waits for a worker, and has reached none.
+    pub(super) fn withdraw_waiting(&mut self, index: CallIndex) {
+        self.effects.entry(index).and_modify(|effect| effect.may_have_run = false);
+        self.withdraw_calls(index..=index);
+    }
+
     /// Removes the calls that have provably not run, and the inputs that only they had. Returns whether one of them is keyed.
     fn withdraw_calls(&mut self, calls: impl RangeBounds<CallIndex>) -> bool {
         let mut has_keyed_call = false;
@@ -152,7 +158,7 @@ impl Run {
     pub(super) fn finish_step(&mut self, step: usize, error: Option<String>) {
         self.replay.finish(&mut self.journal, step);
         if let Some(text) = error {
-            self.last_error = Some(StepError { step, text });
+            self.errors.insert(step, StepError { step, text });
         }
     }
 
@@ -293,13 +299,7 @@ impl Run {
     /// Returns the names of the steps whose calls may have taken effect in an earlier run, and that this run has left out.
     pub(super) fn skipped_effects(&self) -> BTreeSet<&str> {
         let effects = self.replay.skipped_calls().filter(|index| self.journal.call(*index).sent_at.is_some());
-
-        // The value of a future covers the calls that it has made.
-        let is_covered = |step| {
-            self.replay.reached.contains_key(&step)
-                && self.journal.calls_of(step).any(|(_, call)| call.id == CallId::FUTURE)
-        };
-        effects.filter(|index| !is_covered(index.step)).map(|index| self.name_of(index.step)).collect()
+        effects.map(|index| self.name_of(index.step)).collect()
     }
 
     /// Returns whether the run has ended before an effect of an earlier run. A step before a reached one was removed instead.
@@ -309,25 +309,34 @@ impl Run {
         unreached.any(|step| self.journal.steps()[step].may_have_effect())
     }
 
-    /// Returns the step that has returned the last error, and whether that error is provisional and untyped.
-    pub(super) fn last_error(&self) -> Option<(usize, bool)> {
-        let step = self.last_error.as_ref()?.step;
-        let is_own = |call: CallIndex| *self.replay.moved.get(&call).unwrap_or(&call.step) == step;
-        Some((
-            step,
-            self.provisional
-                .iter()
-                .any(|result| is_own(result.call) && result.kind == ResponseKind::AppError),
-        ))
+    /// Returns the first step whose error of this kind is provisional, if another step may have taken effect.
+    pub(super) fn error_after_effect(&self, kind: ResponseKind) -> Option<&StepError> {
+        self.provisional_errors(kind).find(|error| self.has_effect_besides(error.step))
     }
 
-    pub(super) fn has_effect_besides(&self, step: usize) -> bool {
+    /// Returns whether the last step has returned an error that a retry would get again.
+    pub(super) fn ends_with_final_error(&self) -> bool {
+        let is_passing =
+            |step| self.provisional_errors(ResponseKind::AppError).any(|error| error.step == step);
+        self.last_reached.is_some_and(|step| self.errors.contains_key(&step) && !is_passing(step))
+    }
+
+    fn provisional_errors(&self, kind: ResponseKind) -> impl Iterator<Item = &StepError> {
+        let calls =
+            self.provisional.iter().filter(move |result| result.kind == kind).map(|result| result.call);
+        calls.filter_map(|call| self.errors.get(self.replay.moved.get(&call).unwrap_or(&call.step)))
+    }
+
+    fn has_effect_besides(&self, step: usize) -> bool {
         self.journal.steps().iter().enumerate().any(|(index, other)| index != step && other.may_have_effect())
     }
 
     /// Returns the step at which the run has stopped.
     pub(super) fn cause(&self) -> Option<&StepError> {
-        self.failure.as_ref().map(|(error, _)| error).or(self.last_error.as_ref())
+        let failure = self.failure.as_ref().map(|(error, _)| error);
+        failure
+            .or_else(|| self.provisional_errors(ResponseKind::AppError).next())
+            .or_else(|| self.errors.get(&self.last_reached?))
     }
 
     /// Prepares the last entry of a run without a result.

@@ -31,9 +31,12 @@ pub(super) fn hidden_failure() -> Status {
 }
 
 /// The error for the caller of a method whose step has failed. It lacks the text of `cause`, which names inner methods and workers.
-pub(super) fn step_incomplete(name: &str, cause: &Status) -> Status {
+pub(super) fn step_incomplete(name: &str, cause: &Status, has_gap: bool) -> Status {
     let problem = match (cause.reason(), cause.code()) {
         (Reason::RequestIdReused, _) => "has other arguments than in an earlier run, and was not run again",
+        (Reason::DedupWindowExceeded, _) if has_gap => {
+            "may have run, but its record is gone, and the journal of the request is incomplete or has passed its `window`"
+        }
         (Reason::DedupWindowExceeded | Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
         (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
         (Reason::UndecodableResponse, _) => "has a response that this version of the service cannot read",

@@ -62,7 +62,10 @@ impl Storage<'_> {
 
         writes.has_begun = journal.exists() || log.is_some();
         writes.logged = log.map(|log| log.ids);
-        let logged_only = &writes.logged.clone().unwrap_or_default() - &self.keyed_effects(&journal);
+        let logged_only = match (&writes.logged, journal.header.gap_since) {
+            (Some(logged), Some(_)) => logged - &self.keyed_effects(&journal),
+            _ => BTreeSet::new(),
+        };
         *self.run.lock() = Run::new(journal, logged_only, writes.has_begun);
 
         // The claim has extended the life of the request, and its rollback record must last as long.

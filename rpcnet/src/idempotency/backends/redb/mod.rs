@@ -191,7 +191,7 @@ impl RedbStore {
         transaction: &WriteTransaction,
         response: &T,
     ) -> Result<(), StoreError> {
-        let record = ClaimedRecord::from_context(context, self)?;
+        let record = ClaimedRecord::for_success(context, self)?;
         let outcome = RequestOutcome::Responded(StoredResponse::from_result(Ok::<_, &()>(response))?);
 
         let mut records = RecordTransaction::open(transaction, self.inner.limits, self.inner.clock_millis())?;

@@ -18,7 +18,7 @@
 --   keepers       sorted set: callers by the bytes of their responses
 --   callers       hash: the number of records per caller
 --   released      sorted set: the tokens of claims that their server has given up, by time
---   journals      sorted set: the records that have a journal, by the end of the window since its last write
+--   journals      sorted set: the records whose steps have a reserve, by the end of the window since the last write of their journal
 -- All times are in milliseconds.
 local prefix, operation = KEYS[1], ARGV[1]
 local secret, test_time, window, lease = ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
@@ -220,8 +220,9 @@ local function delete_journal(record)
     while redis.call('HDEL', key('r:' .. record), 'j' .. index) == 1 do index = index + 1 end
     if index == 0 then return end
 
-    redis.call('ZREM', key('journals'), record)
-    local rollback_record = redis.call('HGET', key('r:' .. record), 'k')
+    -- The steps of a rerun can have used its reserve, and their records stay for a window.
+    local rollback_record, is_rerun = unpack(redis.call('HMGET', key('r:' .. record), 'k', 'g'))
+    if is_rerun ~= '1' then redis.call('ZREM', key('journals'), record) end
     if rollback_record then delete_rollback_record(rollback_record) end
 end
 
@@ -234,7 +235,7 @@ local function delete_record(record)
     end
 
     if row[1] == RESPONDED then delete_response(record, row[2], redis.call('HSTRLEN', key('r:' .. record), 'a')) end
-    if row[1] == OUTCOME_UNKNOWN then delete_journal(record) end
+    delete_journal(record)
     remove_from_ended(record, row[2])
     redis.call('DEL', key('r:' .. record))
     add_entries(row[2], -1)
@@ -279,7 +280,8 @@ local function window_of(stored)
     return tonumber(stored) or (entries < caller_entries_max / 2 and math.max(window, DEFAULT_WINDOW) or window)
 end
 
-local function set_ended(record, caller, state, response)
+-- A transient record does not stay for a window, so it does not count for the forecast of the room.
+local function set_ended(record, caller, state, response, is_transient)
     -- The first byte of a response is its kind.
     if response and #response - 1 > response_bytes_max then
         state, response = RESPONSE_DISCARDED, nil
@@ -287,9 +289,9 @@ local function set_ended(record, caller, state, response)
     redis.call('ZREM', key('running'), record)
     redis.call('HSET', key('r:' .. record), 's', state, 'e', integer(now))
     set_expiry(record, caller, now + window_of(redis.call('HGET', key('r:' .. record), 'w')))
-    redis.call('HINCRBY', meta, 'stat_entries', 1)
+    redis.call('HINCRBY', meta, 'stat_entries', is_transient and 0 or 1)
     if response then
-        redis.call('HINCRBY', meta, 'stat_bytes', #response)
+        redis.call('HINCRBY', meta, 'stat_bytes', is_transient and 0 or #response)
         redis.call('HSET', key('r:' .. record), 'a', response)
         redis.call('ZADD', key('answers:' .. caller), integer(now), record)
         add_response_bytes(caller, #response)
@@ -459,7 +461,7 @@ local function write_rollback_record(record, fingerprint, caller, response)
     add_entries(caller, 1)
 
     redis.call('HSET', key('r:' .. record), 'f', fingerprint, 'c', caller, 'n', 0, 'w', integer(window + ROLLBACK_DURATION))
-    set_ended(record, caller, RESPONDED, response)
+    set_ended(record, caller, RESPONDED, response, true)
     if redis.call('HGET', key('r:' .. id), 's') then redis.call('HSET', key('r:' .. id), 'k', record) end
 end
 
@@ -521,11 +523,12 @@ local function mark_restored()
     return { 'finished' }
 end
 
+-- Rounds down, so that no write before the loss looks younger than it.
 local function time_since_loss()
     detect_loss()
     local times = redis.call('HMGET', meta, 'lost_at', 'doubt_until', 'stat_restored')
     local latest = math.max(times[1] or 0, times[2] or 0, times[3] or 0)
-    return latest > 0 and { 'lost', integer(math.max(now - latest, 0)) } or { 'complete' }
+    return latest > 0 and { 'lost', integer(math.max(now - latest - 1, 0)) } or { 'complete' }
 end
 
 local function open()
