@@ -4,7 +4,7 @@ use std::{error::Error as StdError, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Code, Executed, Reason, Status};
+use super::{Code, Executed, Reason, Status, causes::Causes};
 
 /// A result whose error is [`AppError`], for methods that need no error type of their own.
 pub type Result<T, E = AppError> = std::result::Result<T, E>;
@@ -111,7 +111,7 @@ impl<E: StdError + 'static> Cause for E {
 
 impl Cause for AppError {
     fn cause(&self) -> Option<&(dyn StdError + 'static)> {
-        None
+        self.causes.first()
     }
 }
 
@@ -140,16 +140,13 @@ impl Cause for AppError {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppError {
     message: String,
-    causes: Vec<String>,
+    causes: Causes,
 }
 
 impl AppError {
-    /// The maximum number of recorded causes. The rest is dropped, in case the chain is endless.
-    const CAUSES_MAX: usize = 16;
-
     /// Creates an error from a message.
     pub fn msg(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), causes: Vec::new() }
+        Self { message: message.to_string(), causes: Causes::default() }
     }
 
     /// Returns the message, without the causes.
@@ -159,18 +156,14 @@ impl AppError {
 
     /// Returns the messages of the causes, starting with the direct one.
     pub fn causes(&self) -> &[String] {
-        &self.causes
+        self.causes.texts()
     }
 }
 
 impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for AppError {
     fn from(error: E) -> Self {
         let error = error.into();
-        let chain = std::iter::successors(error.source(), |cause| (*cause).source());
-        Self {
-            message: error.to_string(),
-            causes: chain.take(Self::CAUSES_MAX).map(ToString::to_string).collect(),
-        }
+        Self { message: error.to_string(), causes: Causes::of(&*error) }
     }
 }
 
@@ -183,7 +176,7 @@ impl fmt::Display for AppError {
 impl fmt::Debug for AppError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
-        self.causes.iter().try_for_each(|cause| write!(f, ": {cause}"))
+        self.causes().iter().try_for_each(|cause| write!(f, ": {cause}"))
     }
 }
 
