@@ -2,8 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use rpcnet::private::has_subscriber;
-use tracing::Subscriber;
+use tracing::{Subscriber, dispatcher::has_been_set};
 use tracing_subscriber::{EnvFilter, Layer, filter::LevelFilter, prelude::*, registry::LookupSpan};
 
 /// The maximum length of the label of a node.
@@ -18,7 +17,7 @@ pub(crate) fn default_label(host_name: Option<String>) -> String {
 
 /// Prints logs to the standard error and exports traces, unless the program has a subscriber.
 pub(crate) fn install_default_subscriber() {
-    if has_subscriber() {
+    if has_been_set() {
         return;
     }
 
@@ -41,7 +40,7 @@ pub(crate) fn install_default_subscriber() {
 /// Prints logs where the test harness captures them, unless the test has a subscriber.
 #[cfg(feature = "testkit")]
 pub(crate) fn install_test_subscriber() {
-    if !has_subscriber() {
+    if !has_been_set() {
         let logs = tracing_subscriber::fmt().with_env_filter(log_filter()).with_test_writer();
         let _ = logs.without_time().with_ansi(false).try_init();
     }

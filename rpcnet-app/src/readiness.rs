@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, fmt, time::Duration};
 
-use rpcnet::transport::BoxFuture;
+use rpcnet::{private::warning_due, transport::BoxFuture};
 use rpcnet_cluster::ClusterMembership;
 use tokio::time::{sleep, timeout};
 
@@ -82,7 +82,14 @@ impl Checks {
                 Ok(Ok(Err(error))) => error,
                 // The reason is public, so the message of the panic stays in the log.
                 Ok(Err(panic)) => {
-                    tracing::error!(check = name.as_str(), panic, "a readiness check has panicked");
+                    if let Some(suppressed) = warning_due("panicked check", name) {
+                        tracing::error!(
+                            check = name.as_str(),
+                            panic,
+                            suppressed,
+                            "a readiness check has panicked"
+                        );
+                    }
                     "the check has panicked".to_owned()
                 }
                 Err(_) => format!("no result within {TIMEOUT:?}"),

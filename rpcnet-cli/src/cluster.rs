@@ -10,7 +10,9 @@ use rpcnet::{
 use rpcnet_cluster::{
     WorkerRegistry,
     membership::IDENTITY_TAG,
-    status::{MEMBERS_METHOD, Member, MemberPage, RELAY_METADATA, Relayed, remove_replaced},
+    status::{
+        MEMBERS_METHOD, Member, MemberPage, RELAY_METADATA, Relayed, asking_for_texts, remove_replaced,
+    },
 };
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -71,7 +73,7 @@ pub(crate) async fn read<T: DeserializeOwned>(
 ) -> Result<T, CallError> {
     let argument = Codec::Json.encode(argument).expect("ids can be encoded");
     let options = channel.default_options().or(&CallOptions::new().timeout(READ_TIMEOUT));
-    let mut response = channel.with(options).call(method, argument).await?;
+    let mut response = channel.with(asking_for_texts(options)).call(method, argument).await?;
 
     if is_relayed(channel) {
         // An earlier release returns its own report.

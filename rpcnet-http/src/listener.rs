@@ -91,7 +91,11 @@ impl Port {
                     connections.by_task.insert(connections.tasks.spawn(serve).id(), connection);
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept an HTTP connection");
+                    if let Some(suppressed) =
+                        rpcnet::private::warning_due("failed HTTP accept", &error.to_string())
+                    {
+                        tracing::warn!(%error, suppressed, "cannot accept an HTTP connection");
+                    }
                     capacity.set_full();
                     connections.make_room(ACCEPT_RETRY_DELAY).await;
                 }

@@ -115,6 +115,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
 
 fn remove_error_texts(worker: &mut WorkerHealth) {
     worker.last_error = None;
+    worker.last_call_error = None;
     worker.ejected_methods.iter_mut().for_each(|ejected| ejected.error = ejected.error_code.into());
 }
 
@@ -177,6 +178,9 @@ fn member_row(member: &Member, replaced: &[Member]) -> Value {
 
 fn worker_row(worker: &WorkerHealth) -> Value {
     let ejected = Vec::from_iter(worker.ejected_methods.iter().map(ToString::to_string)).join("; ");
+    // The failure of a degraded worker explains its state.
+    let last_error = worker.reason.and(worker.last_error.as_deref()).or(worker.last_call_error.as_deref());
+
     json!({
         "id": worker.id.to_string(),
         "name": display_name(&worker.label, worker.id),
@@ -189,7 +193,7 @@ fn worker_row(worker: &WorkerHealth) -> Value {
         "latencyMicros": worker.latency.map(|latency| latency.as_secs_f64() * 1e6),
         "circuit": worker.circuit.map(|state| state.to_string()),
         "reason": worker.reason,
-        "lastError": if ejected.is_empty() { worker.last_error.as_deref() } else { Some(&*ejected) },
+        "lastError": if ejected.is_empty() { last_error } else { Some(&*ejected) },
     })
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use rpcnet_cluster::{
-    Health, NodeId, WorkerHealth,
+    ClusterMembership, Health, NodeId, WorkerHealth,
     status::{CallTree, Evidence, Member, MemberState, Problem, ServerStatus, Severity, Survey, diagnose},
 };
 use serde_json::{Value, json};
@@ -39,7 +39,12 @@ impl ProblemFinder {
         let own_id = process.node.get().map(|node| node.local_node_id());
         let (own_name, own) =
             subjects.entry(own_id).or_insert_with(|| ("This process".to_owned(), Evidence::default()));
-        own.server = Some(process.server.get().map_or_else(ServerStatus::without_server, ServerStatus::of));
+        let status =
+            process.server.get().map(|server| ServerStatus::for_reader(server, insight == Insight::Full));
+        own.server = Some(ServerStatus {
+            lost_quorum: process.node.get().and_then(ClusterMembership::lost_quorum),
+            ..status.unwrap_or_else(ServerStatus::without_server)
+        });
         own.should_serve = process.server.get().is_some_and(|server| server.is_serving());
 
         // The reports are read with the permissions of this node.
@@ -48,7 +53,11 @@ impl ProblemFinder {
         }
         let mut survey = self.survey.lock();
         survey.record(own.server.clone().map(|status| (Default::default(), own_name.clone(), status)));
-        let tree = survey.tree(None);
+        let mut tree = survey.tree(None);
+        tree.remove_idle_methods();
+        tree.causes.extend(
+            survey.full_limits(|_| true).into_iter().filter(|cause| cause.workers != [own_name.clone()]),
+        );
 
         let causes = tree.causes.iter().map(|cause| (cause.subject(), cause.problem.clone()));
         let mut rows = Vec::from_iter(causes.flat_map(|cause| group([cause].into_iter())));
@@ -94,10 +103,7 @@ fn add_client_views(
             || if worker.label.is_empty() { worker.addr.to_string() } else { worker.label.to_string() };
         let (_, evidence) = subjects.entry(Some(worker.id)).or_insert_with(|| (name(), Evidence::default()));
 
-        let mut view = client.registry().client_view(worker.id);
-        if insight != Insight::Full {
-            view.ejections.iter_mut().for_each(|ejection| ejection.error = None);
-        }
+        let view = client.registry().client_view(worker.id).for_reader(insight == Insight::Full);
         evidence.clients.push(("this process".to_owned(), view));
         evidence.has_failed = worker.health == Health::Failed;
     }

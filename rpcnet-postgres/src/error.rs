@@ -5,6 +5,10 @@ use std::{io, time::Duration};
 /// The SQLSTATE of a write to a standby.
 pub(crate) const READ_ONLY: &str = "25006";
 
+/// An unescaped character ends the password early, so that its rest becomes the host, the port or the database.
+pub(crate) const ESCAPE_ADVICE: &str =
+    "in the password, write `@` as %40, `/` as %2F, `?` as %3F, `#` as %23 and `%` as %25";
+
 /// An error of PostgreSQL or of the connection to it. Its message is safe to send to the caller of an RPC.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseError {
@@ -19,6 +23,13 @@ pub(crate) enum DatabaseError {
         "the connection settings are invalid: use a URL like postgres://user:password@host:5432/database"
     )]
     Settings,
+    /// Names the part of the URL, but not its value.
+    #[error("the connection settings are invalid: {0}")]
+    Url(String),
+    #[error(
+        "the connection to PostgreSQL failed: its host name cannot be resolved; check the name, and {ESCAPE_ADVICE}"
+    )]
+    UnknownHost,
     #[error("no connection to PostgreSQL became available in time: it is down or overloaded")]
     NoConnection,
     /// The error of each host, in the order of the URL.
@@ -45,7 +56,7 @@ impl DatabaseError {
 
     /// Returns whether a new connection can succeed: this one is broken, or leads to a server that is no longer the primary.
     pub(crate) fn needs_new_connection(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::Tls | Self::Protocol)
+        matches!(self, Self::Connection(_) | Self::UnknownHost | Self::Tls | Self::Protocol)
             || matches!(self.code(), Some(READ_ONLY | "08P01" | "57P01" | "57P02" | "57P05"))
     }
 
@@ -73,6 +84,7 @@ impl From<sqlx::Error> for DatabaseError {
             }
             // rustls reports a rejected certificate as invalid data.
             sqlx::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => Self::Tls,
+            sqlx::Error::Io(error) if is_failed_lookup(&error) => Self::UnknownHost,
             sqlx::Error::Io(error) => Self::Connection(error.kind()),
             sqlx::Error::Tls(_) => Self::Tls,
             sqlx::Error::Configuration(_) => Self::Settings,
@@ -80,6 +92,14 @@ impl From<sqlx::Error> for DatabaseError {
             _ => Self::Protocol,
         }
     }
+}
+
+/// The standard library has no kind for this error.
+fn is_failed_lookup(error: &io::Error) -> bool {
+    const WINDOWS_HOST_NOT_FOUND: i32 = 11_001;
+
+    error.raw_os_error() == Some(WINDOWS_HOST_NOT_FOUND)
+        || error.to_string().contains("failed to lookup address")
 }
 
 fn list_hosts(errors: &[DatabaseError]) -> String {

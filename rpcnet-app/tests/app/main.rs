@@ -6,6 +6,7 @@ mod access;
 mod callers;
 mod deployments;
 mod environment;
+mod errors;
 mod gossip_keys;
 mod keys;
 mod method_limits;

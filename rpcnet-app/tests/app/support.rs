@@ -29,6 +29,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 use tracing::subscriber::DefaultGuard;
+use tracing_subscriber::fmt::format::FmtSpan;
 
 pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
 pub(crate) const CLIENTS: [&str; 1] = ["spiffe://test/clients/*"];
@@ -280,17 +281,27 @@ pub(crate) struct Warnings {
 
 impl Warnings {
     pub(crate) fn capture() -> Self {
+        Self::with_level(tracing::Level::WARN)
+    }
+
+    /// Also captures the events and the spans down to `level`.
+    pub(crate) fn with_level(level: tracing::Level) -> Self {
         discard_other_logs();
 
         let text = Arc::<Mutex<Vec<u8>>>::default();
         let shared = Arc::clone(&text);
-        let logs = tracing_subscriber::fmt().with_ansi(false).with_max_level(tracing::Level::WARN);
+        let logs =
+            tracing_subscriber::fmt().with_ansi(false).with_max_level(level).with_span_events(FmtSpan::CLOSE);
         let logs = logs.with_writer(move || SharedText(Arc::clone(&shared))).finish();
         Self { text, _guard: tracing::subscriber::set_default(logs) }
     }
 
     pub(crate) fn text(&self) -> String {
         String::from_utf8(self.text.lock().clone()).unwrap()
+    }
+
+    pub(crate) fn lines_with(&self, part: &str) -> Vec<String> {
+        self.text().lines().filter(|line| line.contains(part)).map(str::to_owned).collect()
     }
 }
 

@@ -16,7 +16,7 @@ use super::{
     clock::{self, now},
     counters::SharedCounters,
     datagram_port::{DatagramPort, PortInput},
-    event_log::{SeedFailure, log_event, log_readiness, log_replaced, log_seed_failure},
+    event_log::{SeedFailure, log_event, log_quorum, log_readiness, log_replaced, log_seed_failure},
     gossip_encryption::GossipEncryption,
     gossip_transport::GossipTransport,
     handle::{Command, Inner},
@@ -35,6 +35,7 @@ use crate::{
     base::{ClusterEvent, Interface, Node},
     membership::{Membership, MembershipOutput, StreamFailure, StreamRequestId},
     metrics::HealthyNodes,
+    status::ProblemLog,
 };
 
 /// The length of the command queue. If it is full, callers wait, and failure reports are dropped.
@@ -83,6 +84,7 @@ pub(super) struct Driver {
     join_progress: JoinProgress,
     healthy_nodes: HealthyNodes,
     leader_log: LeaderLog,
+    quorum_log: ProblemLog,
     leave_waiters: Vec<oneshot::Sender<()>>,
     has_left: bool,
     server_task: AbortHandle,
@@ -162,6 +164,7 @@ impl Driver {
             seeds: seeds.without_interface(interface),
             state_persister,
             healthy_nodes: HealthyNodes::default(),
+            quorum_log: ProblemLog::default(),
             leader_log: LeaderLog::default(),
             publisher,
             counters,
@@ -354,6 +357,7 @@ impl Driver {
 
         // The quorum is published before the events, so that it is held when a program receives `PartitionHealed`.
         self.publisher.set_quorum(self.membership.quorum(), self.membership.quorum_expires_at());
+        log_quorum(&mut self.quorum_log, self.membership.quorum());
         while let Some(output) = self.membership.poll_output() {
             self.handle_output(output);
         }

@@ -2,10 +2,12 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::rejection_log::RejectionLog;
+use super::{clock::now, rejection_log::RejectionLog};
 use crate::{
     base::{ClusterEvent, Node},
     membership::StreamFailure,
+    partition::Quorum,
+    status::ProblemLog,
 };
 
 /// Logs an event: with `warn` if an operator may have to act, otherwise with `info` or `debug`.
@@ -71,6 +73,17 @@ pub(super) fn log_readiness(previous: Option<&Node>, node: &Node) {
     match node.not_ready_reason() {
         Some(reason) => tracing::warn!(id = %node.id, label, addr = %node.addr, reason, "node is not ready"),
         None => tracing::info!(id = %node.id, label, addr = %node.addr, "node is ready again"),
+    }
+}
+
+/// Logs the loss of the quorum, and its return.
+pub(super) fn log_quorum(log: &mut ProblemLog, quorum: Quorum) {
+    const SUBJECT: &str = "quorum";
+
+    match quorum.as_lost() {
+        Some(lost) => log.handle_found(now(), SUBJECT, &lost.problem()),
+        None if quorum.held => log.handle_absent(now(), SUBJECT),
+        None => {}
     }
 }
 

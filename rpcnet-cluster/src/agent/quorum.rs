@@ -10,6 +10,7 @@ use super::{ClusterMembership, clock::now, handle::Command, leader_query::Leader
 use crate::{
     base::{Node, NodeId},
     partition::Quorum,
+    status::LostQuorum,
 };
 
 const NO_GOSSIP: &str =
@@ -139,6 +140,12 @@ impl ClusterMembership {
         (quorum.total > 0).then_some(is_valid && quorum.visible >= quorum.needed)
     }
 
+    /// Returns `Some` if this node reaches too few nodes. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn lost_quorum(&self) -> Option<LostQuorum> {
+        self.quorum().borrow().as_lost().filter(|_| self.has_gossip())
+    }
+
     /// Synchronizes the member table with three random members and contacts all seeds immediately.
     ///
     /// Membership does this by itself when it notices a difference. Call this method if your program knows that the view
@@ -146,6 +153,13 @@ impl ClusterMembership {
     pub async fn resync(&self) {
         // Fails only if the node has left.
         let _ = self.inner.commands.send(Command::Resync).await;
+    }
+}
+
+impl Quorum {
+    pub(super) fn as_lost(&self) -> Option<LostQuorum> {
+        let Self { visible, needed, total, .. } = *self;
+        (total > 0 && visible < needed).then_some(LostQuorum { visible, needed, total })
     }
 }
 

@@ -9,7 +9,7 @@ use rpcnet::{AppError, CallOptions, Channel, Code, Context, Identity, Metadata, 
 use super::ClusterMembership;
 use crate::{
     base::{IDENTITY_TAG, Interface, NodeId},
-    status::Relayed,
+    status::{Relayed, TEXTS_METADATA},
 };
 
 impl ClusterMembership {
@@ -26,8 +26,10 @@ impl ClusterMembership {
         let transport = self.call_transport();
 
         let mut metadata = Metadata::new();
-        if let Some(token) = call.metadata().get("authorization") {
-            metadata.insert("authorization", token)?;
+        for name in ["authorization", TEXTS_METADATA] {
+            if let Some(value) = call.metadata().get(name) {
+                metadata.insert(name, value)?;
+            }
         }
         let options = CallOptions::new().metadata(metadata);
         let options = match call.identity() {

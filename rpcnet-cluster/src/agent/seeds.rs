@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rpcnet::Address;
+use rpcnet::{Address, private::LastingFault};
 use tokio::time::Instant;
 
 use super::resolver::ResolveResult;
@@ -50,6 +50,9 @@ struct HostName {
     resolved_at: Instant,
     /// The number of consecutive lookups that failed.
     failures: u32,
+    /// The error of the last lookup.
+    error: Option<String>,
+    outage: LastingFault,
     /// Until when the name is resolved frequently, because one of its addresses has failed.
     watched_until: Option<Instant>,
 }
@@ -155,6 +158,13 @@ impl Seeds {
         self.host_names.values().any(|host| host.addrs.is_empty())
     }
 
+    /// Describes the first name whose last lookup has failed.
+    pub(crate) fn lookup_error(&self) -> Option<String> {
+        self.host_names
+            .iter()
+            .find_map(|(name, host)| Some(format!("cannot resolve {name:?}: {}", host.error.as_ref()?)))
+    }
+
     /// Returns whether all seeds are resolved and belong to this node.
     pub(crate) fn are_all_own(&self) -> bool {
         let addrs = self.addrs();
@@ -169,11 +179,17 @@ impl Seeds {
             Ok(addrs) => {
                 tracing::trace!(name, ?addrs, "seed resolved");
                 host.addrs = addrs.into_iter().map(|addr| self.interface.remove_from(addr)).collect();
-                host.failures = 0;
+                (host.failures, host.error) = (0, None);
+
+                if let Some(seconds) = host.outage.handle_success(Instant::now().into_std()) {
+                    tracing::info!(name, seconds, "the name has addresses again");
+                }
             }
             Err(error) => {
                 host.failures = host.failures.saturating_add(1);
-                if host.failures.is_power_of_two() {
+                host.error = Some(error.to_string());
+
+                if host.outage.handle_failure(Instant::now().into_std()).is_some() {
                     tracing::warn!(
                         name,
                         %error,
@@ -195,6 +211,8 @@ impl HostName {
             resolve_at: Some(now),
             resolved_at: now,
             failures: 0,
+            error: None,
+            outage: LastingFault::default(),
             watched_until: None,
         }
     }

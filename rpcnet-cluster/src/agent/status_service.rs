@@ -20,7 +20,7 @@ use crate::{
     base::NodeId,
     status::{
         CLIENT_METHOD, ClientView, MEMBERS_METHOD, Member, MemberPage, MethodEjection, RELAY_METADATA,
-        STATUS_METHOD, ServerStatus,
+        STATUS_METHOD, ServerStatus, TEXTS_METADATA, log_server_problems,
     },
 };
 
@@ -52,9 +52,11 @@ impl ClusterMembership {
     /// # Ok(()) }
     /// ```
     ///
-    /// The methods return the members, the server's call counts and access rules, and the last errors of the clients in this
-    /// process. **Without an access rule for `rpcnet/*` or `*`, every client that can connect may read them.** They do not keep the
-    /// node running.
+    /// The methods return the members, the server's call counts and its access rules. **Without an access rule for `rpcnet/*` or `*`,
+    /// every client that can connect may read them.** The texts of errors need a rule for `rpcnet/*`, or an unsecured loopback port.
+    /// The methods do not keep the node running.
+    ///
+    /// The server also starts to log its full limits, each with the caller that holds most of it.
     ///
     /// # Errors
     ///
@@ -70,26 +72,39 @@ impl ClusterMembership {
 
         let handle = server.handle();
         self.register(server, STATUS_METHOD, true, move |node, ()| {
-            let ejected = node.clients().iter().flat_map(|client| client.ejected_workers()).collect();
-            std::future::ready(ServerStatus { ejected, ..ServerStatus::of(&handle) })
+            let call = Context::current().filter(|call| call.metadata().get(TEXTS_METADATA).is_some());
+            let may_read_texts = call.is_some_and(|call| handle.may_read_error_texts(STATUS_METHOD, &call));
+
+            std::future::ready(ServerStatus {
+                ejected: node.clients().iter().flat_map(|client| client.ejected_workers()).collect(),
+                lost_quorum: node.lost_quorum(),
+                ..ServerStatus::for_reader(&handle, may_read_texts)
+            })
         })?;
+
         // The command would take a node without gossip for a whole cluster, and call it at an address that it does not know.
         if self.has_gossip() {
             self.register(server, MEMBERS_METHOD, false, Self::member_page)?;
         }
-        self.register(server, CLIENT_METHOD, true, |node, worker| async move {
-            node.client_view(NodeId::new(worker))
-        })
+
+        let handle = server.handle();
+        self.register(server, CLIENT_METHOD, true, move |node, worker| {
+            let may_read_texts =
+                Context::current().is_some_and(|call| handle.may_read_error_texts(CLIENT_METHOD, &call));
+            std::future::ready(node.client_view(NodeId::new(worker)).for_reader(may_read_texts))
+        })?;
+
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(log_server_problems(server.handle()));
+        }
+        Ok(())
     }
 
     /// Adds the members and the view of the clients to the gossip port. A process with the gossip key could also read the members
     /// by joining. It gets no errors of methods.
     pub(super) fn serve_views_on_gossip_port(&self, server: &mut Server) {
-        let client_view = |node: Self, worker| async move {
-            let mut view = node.client_view(NodeId::new(worker));
-            view.ejections.iter_mut().for_each(|ejection| ejection.error = None);
-            view
-        };
+        let client_view =
+            |node: Self, worker| async move { node.client_view(NodeId::new(worker)).for_reader(false) };
 
         self.register(server, MEMBERS_METHOD, false, Self::member_page)
             .expect("the gossip port has one other method");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rpcnet::{
-    Code, MethodLayout, MethodName, Request, Response, ResponseKind, Status,
+    Executed, MethodLayout, MethodName, Reason, Request, Response, ResponseKind, Status,
     private::{Failure, FailureKind, Reply},
 };
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     balance::AttemptOutcome,
-    endpoint::{Endpoint, InFlightGuard},
+    endpoint::{Endpoint, InFlightGuard, status_text},
     health::{EjectedMethod, Ending, ErrorSummary, HealthKey, HealthUpdate, Preference, Ticket, UsualTimes},
 };
 
@@ -168,14 +168,19 @@ impl AttemptRecorder {
         } else {
             verdict.is_penalized.then(|| AttemptOutcome::Failed { retry_after: status.retry_after() })
         };
-        self.end(verdict.health, outcome, || (status.code().name(), status.to_string()));
+        self.end(verdict.health, outcome, || (status.code().name(), status_text(status)));
     }
 
     /// Records a failure if the client cannot decode this value of the method.
     #[inline]
     pub(super) fn handle_item(&mut self, message: &[u8]) {
         if let Some(Err(error)) = self.layout.map(|layout| layout.check_response(message)) {
-            let summary = || (Code::Internal.name(), format!("cannot decode the response: {error}"));
+            let status = Status::new(
+                Reason::UndecodableResponse,
+                Executed::Yes,
+                format!("cannot decode the response: {error}"),
+            );
+            let summary = || (status.code().name(), status.error_text());
             self.end(Ending::Failed, None, summary);
         }
     }
@@ -201,13 +206,14 @@ impl AttemptRecorder {
         self.stage = if has_stream { Stage::Receiving } else { Stage::Ended };
     }
 
-    fn end(&mut self, ending: Ending, outcome: Option<AttemptOutcome>, error: impl FnOnce() -> ErrorSummary) {
+    fn end(&mut self, ending: Ending, outcome: Option<AttemptOutcome>, error: impl Fn() -> ErrorSummary) {
         // A stream can continue after an undecodable item.
         if self.stage == Stage::Ended {
             return;
         }
         if !matches!(ending, Ending::Succeeded | Ending::Cancelled | Ending::Full) {
             self.endpoint().load().count_failed_attempt();
+            self.endpoint().sample_call_error(|| error().1);
         }
 
         let now = now();

@@ -67,7 +67,7 @@ impl OwnServer {
         let call = SentCall::of(&request);
         let mut timer = CallTimer::start(&mut request, now);
         let mut result = self.handle.invoke_own(worker.addr.into(), self.identity.clone(), request).await;
-        timer.finish(result.as_ref());
+        timer.finish_and_watch(&mut result);
 
         if let (Some(id), Err(status)) = (id, &result)
             && status.executed() == Executed::No

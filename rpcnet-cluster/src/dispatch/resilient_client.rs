@@ -464,8 +464,8 @@ impl ResilientClient {
         let mut timer = CallTimer::start(&mut request, now);
 
         let mut call = self.new_call(&mut request, now, true);
-        let result = call.run().await;
-        timer.finish(result.as_ref());
+        let mut result = call.run().await;
+        timer.finish_and_watch(&mut result);
 
         let report = call.into_report(result.as_ref().err());
         (result, report)
@@ -520,8 +520,8 @@ impl CallInvoker for ResilientClient {
             }
             let now = Instant::now();
             let mut timer = CallTimer::start(&mut request, now);
-            let result = self.new_call(&mut request, now, false).run().await;
-            timer.finish(result.as_ref());
+            let mut result = self.new_call(&mut request, now, false).run().await;
+            timer.finish_and_watch(&mut result);
             result
         }
     }

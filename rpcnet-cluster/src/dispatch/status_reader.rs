@@ -10,7 +10,7 @@ use rpcnet::{CallInvoker, CallOptions, Channel, Codec, Reason, Request};
 use crate::{
     base::{Instance, Node},
     registry::{Worker, WorkerRegistry},
-    status::{RELAY_METADATA, Reading, Relayed, STATUS_METHOD, Survey},
+    status::{RELAY_METADATA, Reading, Relayed, STATUS_METHOD, Survey, asking_for_texts},
 };
 
 /// The maximum number of workers that are read. Their ids are random, so the first ones are a sample of a larger cluster.
@@ -27,7 +27,11 @@ pub struct StatusReader {
 
 impl StatusReader {
     pub(super) fn new(registry: WorkerRegistry, options: CallOptions) -> Self {
-        Self { registry, options: options.timeout(Survey::INTERVAL), channels: Mutex::default() }
+        Self {
+            registry,
+            options: asking_for_texts(options).timeout(Survey::INTERVAL),
+            channels: Mutex::default(),
+        }
     }
 
     /// Returns the reports of the workers that respond.

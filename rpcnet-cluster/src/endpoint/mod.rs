@@ -14,6 +14,7 @@
 //! | `broadcast_deadline` | the deadline that the calls of a broadcast share |
 
 mod broadcast_deadline;
+mod last_errors;
 mod missing_methods;
 mod node_report;
 mod rank;
@@ -33,13 +34,13 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, RequestIdTracker, Status,
-    private::{ConnectionProbe, ServerRecords, text::Printable, watch},
+    private::{ConnectionProbe, LastingFault, ServerRecords, text::Printable, watch},
     transport::Transport,
 };
 use tokio::{sync::mpsc, time::Instant};
 use uuid::Uuid;
 
-use self::{missing_methods::MissingMethods, reachability::Reachability};
+use self::{last_errors::LastErrors, missing_methods::MissingMethods, reachability::Reachability};
 use crate::{
     balance::{Balancer, WorkerLoad, route_score},
     base::{CircuitState, Instance, Standing},
@@ -48,6 +49,7 @@ use crate::{
 };
 
 pub(crate) use broadcast_deadline::BroadcastDeadline;
+pub(crate) use last_errors::status_text;
 pub(crate) use node_report::NodeReport;
 pub(crate) use rank::{
     AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts, eligible_endpoints,
@@ -149,8 +151,10 @@ struct EndpointState {
     last_connect_error: Option<(Instant, ConnectError)>,
     /// When connecting first failed, after the worker was last reachable.
     failed_at: Option<std::time::Instant>,
-    /// The last failure of the worker, for logs and the health dashboard. Kept when the worker recovers.
-    last_error: Option<Arc<str>>,
+    errors: LastErrors,
+    /// Whether the worker has announced that it drains or starts. Its port can then be closed.
+    is_draining: bool,
+    unreachable: LastingFault,
     /// When the worker was last reported to membership.
     last_reported_at: Option<Instant>,
     /// When the worker last joined a registry that had other workers, or became reachable again.
@@ -347,7 +351,24 @@ impl Endpoint {
 
     /// Returns the last failure of the worker.
     pub(crate) fn last_error(&self) -> Option<Arc<str>> {
-        self.state.lock().last_error.clone()
+        self.state.lock().errors.of_worker()
+    }
+
+    /// Returns the last error of any call, including those that methods return.
+    pub(crate) fn last_call_error(&self) -> Option<Arc<str>> {
+        self.state.lock().errors.of_any_call()
+    }
+
+    /// Keeps a sample of the errors of calls. `describe` can run code of the user.
+    pub(crate) fn sample_call_error(&self, describe: impl FnOnce() -> String) {
+        if self.state.lock().errors.start_sample(now()) {
+            let text = describe();
+            self.state.lock().errors.set_sample(text);
+        }
+    }
+
+    pub(crate) fn set_draining(&self, is_draining: bool) {
+        self.state.lock().is_draining = is_draining;
     }
 
     /// Records that an attempt starts. If connecting has failed before, other calls avoid the worker while this one connects.
@@ -380,7 +401,7 @@ impl Endpoint {
     #[cold]
     fn report_health_change(&self, change: HealthChange) {
         if let HealthChange::Ejected(ejected) | HealthChange::ProbeFailed(ejected) = &change {
-            self.state.lock().last_error = Some(ejected.to_string().into());
+            self.state.lock().errors.set(ejected);
         }
 
         let circuit = match change {
@@ -426,7 +447,7 @@ impl Endpoint {
             (Fault::Draining, _) => self.report_failure(&mut self.state.lock()),
             (Fault::MissingMethod, Some(id)) => self.missing_methods.insert(method, id),
             (Fault::MissingMethod, None) => {}
-            (Fault::Error, _) => self.state.lock().last_error = Some(error.to_string().into()),
+            (Fault::Error, _) => self.state.lock().errors.set(status_text(error)),
         }
     }
 
@@ -434,7 +455,7 @@ impl Endpoint {
     /// workers.
     fn handle_connection_lost(&self, error: &Status) {
         let mut state = self.state.lock();
-        state.last_error = Some(error.to_string().into());
+        state.errors.set(status_text(error));
         // Another call may already have reconnected, or this call is one of many that used the lost connection.
         if !self.channel.is_connected() {
             self.update_reachability(&mut state, |reachability| reachability.handle_connection_lost(now()));
@@ -527,7 +548,11 @@ impl Endpoint {
             }
             Err(error) => {
                 tracing::debug!(worker = %self, error = %Printable(&error), "cannot connect to a worker");
-                state.last_error = Some(error.to_string().into());
+                state.errors.set(error);
+                if !state.is_draining && state.unreachable.handle_failure(now()).is_some() {
+                    tracing::warn!(worker = %self, reason = CONNECTING_FAILED, error = error.to_string(), "worker ejected");
+                }
+
                 self.update_reachability(&mut state, |reachability| {
                     reachability.handle_connect_failed(
                         now(),
@@ -541,7 +566,7 @@ impl Endpoint {
         }
     }
 
-    /// Changes the reachability, and records a change in the metrics. Logs when the worker is ejected, but not when a probe fails.
+    /// Changes the reachability, and records a change in the metrics.
     fn update_reachability(&self, state: &mut EndpointState, change: impl FnOnce(&mut Reachability)) {
         let before = state.reachability;
         change(&mut state.reachability);
@@ -554,12 +579,13 @@ impl Endpoint {
         if before.has_failed() && !after.has_failed() {
             state.appeared_at = Some(now());
             self.load.handle_reachable(now());
+
+            if let Some(seconds) = state.unreachable.handle_success(now()) {
+                tracing::info!(worker = %self, seconds, "worker is reachable again");
+            }
         }
         if after.has_failed() && !before.has_failed() {
             state.failed_at = Some(now());
-
-            let error = state.last_error.as_deref();
-            tracing::warn!(worker = %self, reason = CONNECTING_FAILED, error, "worker ejected");
             metrics::record_circuit_opened();
         }
     }

@@ -27,6 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rpcnet::private::LastingFault;
 use tokio::{sync::oneshot, time::sleep};
 
 pub use self::{
@@ -159,18 +160,24 @@ impl Leases {
     /// Repeats the request until the store grants the lease. Returns the grant, and the time before its request was sent.
     async fn acquire(&self, request: &LeaseRequest) -> io::Result<(Box<dyn Grant>, Instant)> {
         let schedule = Schedule::new(request.duration);
-        let mut failures = 0_u64;
+        let mut outage = LastingFault::default();
 
         loop {
             let requested_at = clock::now();
-            match schedule.with_timeout(self.store.acquire(request)).await {
+            let result = schedule.with_timeout(self.store.acquire(request)).await;
+            if result.is_ok()
+                && let Some(seconds) = outage.handle_success(requested_at)
+            {
+                tracing::info!(lease = request.name, seconds, "the store of the lease responds again");
+            }
+
+            match result {
                 Ok(Some(grant)) => return Ok((grant, requested_at)),
-                Ok(None) => failures = 0,
+                Ok(None) => {}
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
                 Err(error) => {
-                    failures += 1;
-                    if failures.is_power_of_two() {
-                        tracing::warn!(lease = request.name, %error, failures, "cannot request the lease; retrying");
+                    if let Some(seconds) = outage.handle_failure(requested_at) {
+                        tracing::warn!(lease = request.name, %error, seconds, "cannot request the lease; retrying");
                     }
                 }
             }

@@ -76,6 +76,9 @@ pub struct WorkerHealth {
     /// The error of the last failed connection or call through this registry, even if the worker has recovered since. While
     /// the worker is not ready, its own reason.
     pub last_error: Option<Arc<str>>,
+    /// The last error of any call, which can be a normal result of its method. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub last_call_error: Option<Arc<str>>,
     /// The methods whose calls the worker has lost in this registry. It still gets the calls of its other methods.
     pub ejected_methods: Vec<EjectedMethod>,
     /// The state of the worker's circuit breaker in this registry: not closed if the worker is ejected for any method.
@@ -113,6 +116,7 @@ impl WorkerHealth {
             health,
             reason,
             last_error: worker.not_ready_reason().map(Arc::from).or_else(|| worker.endpoint().last_error()),
+            last_call_error: worker.endpoint().last_call_error(),
             ejected_methods: ejected.into_iter().map(|(method, _)| method).collect(),
             circuit: Some(worker.endpoint().circuit_state()),
             is_connected: worker.endpoint().channel().is_connected(),
@@ -134,6 +138,7 @@ impl WorkerHealth {
             health: Health::Failed,
             reason: None,
             last_error: None,
+            last_call_error: None,
             ejected_methods: Vec::new(),
             circuit: None,
             is_connected: false,

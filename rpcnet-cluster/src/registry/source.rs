@@ -3,6 +3,7 @@
 use std::{
     future::poll_fn,
     pin::pin,
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
@@ -49,6 +50,8 @@ pub(crate) enum SourceEvent {
     Loading,
     /// The source has received no changes since this time.
     Stale(Instant),
+    /// Why the source cannot get a current list, for the errors of calls. `None` ends this.
+    Problem(Option<Arc<str>>),
     /// The events so far contain the complete and current list. Ends `Loading` and `Stale`.
     Complete,
     /// The worker behind a port-forward, through which the reports of the others are read.

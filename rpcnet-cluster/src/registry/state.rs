@@ -46,6 +46,8 @@ pub(crate) struct Snapshot {
     pub(crate) is_loading: bool,
     /// The only worker that this process reaches, if it is behind a port-forward.
     pub(crate) relay: Option<NodeId>,
+    /// Why the registry cannot get a current list of workers.
+    pub(crate) problem: Option<Arc<str>>,
     /// Since when a remote registry has not been up to date.
     pub(super) stale_since: Option<Instant>,
 }

@@ -102,6 +102,7 @@ impl RegistryTask {
         let mut refresh_requests = Vec::new();
         let before = self.publisher.snapshot();
         let mut relay = before.relay;
+        let mut problem = before.problem.clone();
 
         for event in events {
             match event {
@@ -116,6 +117,7 @@ impl RegistryTask {
                     self.is_loading = false;
                     self.stale_since = None;
                 }
+                SourceEvent::Problem(text) => problem = text,
                 SourceEvent::Relay(worker) => relay = worker,
                 SourceEvent::Refreshed(requests) => refresh_requests.extend(requests),
             }
@@ -126,12 +128,14 @@ impl RegistryTask {
             is_loading: self.is_loading,
             stale_since: self.stale_since,
             relay,
+            problem,
             ..self.state.snapshot()
         };
 
         snapshot.departed = departed_workers(&before, &snapshot);
         mark_appeared_workers(&before, &snapshot, now);
         begin_slow_starts(&before, &snapshot, now);
+        snapshot.workers.iter().for_each(|worker| worker.endpoint().set_draining(worker.is_draining()));
         self.publisher.publish(snapshot, cluster_events);
         drop(refresh_requests);
     }

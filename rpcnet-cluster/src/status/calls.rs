@@ -6,6 +6,7 @@ use rpcnet::{
     metrics::{
         BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations, durations_by_handler, durations_by_replay,
     },
+    private::STREAM_ERROR,
     schema::Schema,
 };
 use serde::{Deserialize, Serialize};
@@ -114,7 +115,8 @@ impl CallSummary {
 
     /// Returns the number of calls.
     pub fn calls(&self) -> u64 {
-        sum(&self.buckets)
+        // A stream can fail in a later period than that of its call.
+        sum(&self.buckets).max(self.errors())
     }
 
     /// Returns the number of failed calls.
@@ -154,7 +156,7 @@ impl CallSummary {
 
     /// Returns the bucket that contains a quantile, such as `5–10 s`. A histogram has no more precise value.
     pub fn quantile_range(&self, share: f64) -> Option<String> {
-        let rank = (share * self.calls() as f64).max(1.0);
+        let rank = (share * sum(&self.buckets) as f64).max(1.0);
         let index = (0..self.buckets.len()).find(|index| sum(&self.buckets[..=*index]) as f64 >= rank)?;
         let lower = BUCKET_BOUNDS_MICROS[..index].last().map_or(0.0, |micros| *micros as f64);
 
@@ -181,11 +183,11 @@ impl CallSummary {
 
     /// Estimates a quantile as `histogram_quantile` of Prometheus does, or returns `None` if there were no calls.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
-        if self.calls() == 0 {
+        if sum(&self.buckets) == 0 {
             return None;
         }
 
-        let mut rank = share * self.calls() as f64;
+        let mut rank = share * sum(&self.buckets) as f64;
         let mut lower = 0;
         for (upper, count) in BUCKET_BOUNDS_MICROS.into_iter().zip(self.buckets) {
             if count > 0 && rank <= count as f64 {
@@ -203,6 +205,10 @@ impl CallSummary {
         let mut summary = Self { buckets: std::array::from_fn(number), ..Self::default() };
         summary.micros = number(summary.buckets.len());
 
+        // These calls have already counted as successful.
+        if outcome == STREAM_ERROR && summary.calls() > 0 {
+            return Self { failures: [(outcome, summary.calls())].into(), ..Self::default() };
+        }
         if outcome != "OK" && summary.calls() > 0 {
             summary.failures.insert(outcome, summary.calls());
             summary.failed_micros = summary.micros;

@@ -43,6 +43,8 @@ pub struct MethodRow {
     pub state: MethodState,
     /// Its calls, in words.
     pub text: String,
+    #[serde(skip)]
+    has_calls: bool,
 }
 
 /// The part of a method in a failure.
@@ -351,9 +353,11 @@ impl Method<'_> {
         let calls = self.calls();
         let own_state = calls.is_failing().map_or(MethodState::NotMeasured, |_| MethodState::Healthy);
 
-        let mut text = calls.quantile_range(0.5).map_or("no call has ended".to_owned(), |median| {
-            format!("{} of {} calls failed, median {median}", calls.faults(), calls.calls())
-        });
+        let mut text = match calls.calls() {
+            0 => "no call has ended".to_owned(),
+            count => format!("{} of {count} calls failed", calls.faults()),
+        };
+        text.extend(calls.quantile_range(0.5).map(|median| format!(", median {median}")));
         if calls.is_failing() != Some(false) && calls.is_cut_short() {
             text += " or more, because their clients gave up";
         }
@@ -363,14 +367,35 @@ impl Method<'_> {
         if self.served.is_empty() {
             text += "; no worker reports on it in `rpcnet/status`, so its own calls are unknown";
         }
-        MethodRow { method: name.to_owned(), depth, state: *state.unwrap_or(&own_state), text }
+        MethodRow {
+            method: name.to_owned(),
+            depth,
+            state: *state.unwrap_or(&own_state),
+            text,
+            has_calls: calls.calls() > 0 || self.queued > 0 || self.replayed_errors > 0,
+        }
     }
 }
 
 impl CallTree {
-    /// Returns the first cause that the calls have shown. An ejection can be older than they are.
+    /// Removes the methods without calls, unless they lead to a method that has some.
+    pub fn remove_idle_methods(&mut self) {
+        let mut next_depth = 0;
+
+        self.methods.reverse();
+        self.methods.retain(|row| {
+            let is_kept = row.has_calls || row.state != MethodState::NotMeasured || next_depth > row.depth;
+            if is_kept {
+                next_depth = row.depth;
+            }
+            is_kept
+        });
+        self.methods.reverse();
+    }
+
+    /// Returns the first cause that the calls have shown. An ejection or a full limit can be older than they are.
     pub fn first_measured_cause(&self) -> Option<&Cause> {
-        self.causes.iter().find(|cause| cause.problem.kind != "ejected")
+        self.causes.iter().find(|cause| !["ejected", "full_limit"].contains(&cause.problem.kind))
     }
 }
 

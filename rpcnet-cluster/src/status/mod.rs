@@ -6,16 +6,21 @@
 mod calls;
 mod diagnosis;
 mod graph;
+mod problem_log;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
-use rpcnet::{KeyedCallStats, ServerHandle, ServerLoad};
+use rpcnet::{
+    CallOptions, KeyedCallStats, ServerHandle, ServerLoad,
+    private::{FullLimit, RecentError},
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub(crate) use self::problem_log::{ProblemLog, log_server_problems};
 pub use self::{
     calls::{CallCounts, CallSummary},
     diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose, long_queue},
@@ -39,6 +44,18 @@ pub const STATUS_METHOD: &str = "rpcnet/status";
 
 /// The metadata with the id of another worker, whose report the server then returns as [`Relayed`].
 pub const RELAY_METADATA: &str = "relay-to";
+
+/// The metadata with which a reader asks for the texts of errors in a [`ServerStatus`].
+///
+/// An HTTP port forwards requests for reports with the identity of its node, and those of earlier releases cannot remove the texts. The
+/// ports of all releases drop headers with this prefix.
+pub(crate) const TEXTS_METADATA: &str = "proxy-rpcnet-error-texts";
+
+/// Returns the options for a report with the texts of errors. The server decides whether the caller may read them.
+pub fn asking_for_texts(options: CallOptions) -> CallOptions {
+    let metadata = options.get_metadata().cloned().unwrap_or_default();
+    metadata.with(TEXTS_METADATA, "1").into_iter().fold(options, CallOptions::metadata)
+}
 
 /// The report of another worker, or the reason why it denies access.
 pub type Relayed = Result<bytes::Bytes, String>;
@@ -212,6 +229,17 @@ pub struct ClientView {
     pub unmatched_selectors: Vec<String>,
 }
 
+impl ClientView {
+    /// Removes the texts of errors unless the reader may read them.
+    #[must_use]
+    pub fn for_reader(mut self, may_read_texts: bool) -> Self {
+        if !may_read_texts {
+            self.ejections.iter_mut().for_each(|ejection| ejection.error = None);
+        }
+        self
+    }
+}
+
 /// A method whose calls a worker has lost at a client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MethodEjection {
@@ -219,7 +247,7 @@ pub struct MethodEjection {
     pub method: String,
     /// The kind of the error, such as `APP_ERROR`.
     pub code: String,
-    /// The text of the error. The gossip port leaves it out, because it can contain data of the application.
+    /// The text of the error. `None` if the reader may not read it.
     pub error: Option<String>,
 }
 
@@ -260,8 +288,25 @@ pub struct ServerStatus {
     /// The number of requests of each method that it has left unfinished in the last 10 min. Empty for releases before 0.2.4.
     #[serde(default)]
     pub unfinished: BTreeMap<String, usize>,
+    /// The last errors by method. `None` if the reader may not read them, and for releases before 0.2.4.
+    #[serde(default)]
+    pub errors: Option<BTreeMap<String, Vec<RecentError>>>,
+    /// The limits that keep calls from starting. Empty for releases before 0.2.4.
+    #[serde(default)]
+    pub full_limits: Vec<FullLimit>,
+    /// `Some` if its node reaches too few nodes. `None` for releases before 0.2.4.
+    #[serde(default)]
+    pub lost_quorum: Option<LostQuorum>,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
+}
+
+/// A quorum with too few reachable nodes. [`Quorum`](crate::Quorum) describes the fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostQuorum {
+    pub(crate) visible: usize,
+    pub(crate) needed: usize,
+    pub(crate) total: usize,
 }
 
 /// A limit that the records of keyed calls have almost reached.
@@ -321,8 +366,13 @@ impl QueueStatus {
 }
 
 impl ServerStatus {
-    /// Reads the current state of a server in this process.
+    /// Reads the current state of a server in this process, without the texts of errors.
     pub fn of(server: &ServerHandle) -> Self {
+        Self::for_reader(server, false)
+    }
+
+    /// Like [`of`](Self::of). A reader that may read the texts of errors also gets the holders of full limits.
+    pub fn for_reader(server: &ServerHandle, may_read_texts: bool) -> Self {
         let methods = server.method_callers().filter(|(name, _)| !name.starts_with("rpcnet/"));
         let methods = methods.map(|(name, callers)| {
             (name.clone(), callers.as_ref().map(|callers| callers.iter().map(ToString::to_string).collect()))
@@ -347,15 +397,24 @@ impl ServerStatus {
                 .is_some_and(|health| health.error.is_some()),
             full_store: server.keyed_gauge().stats().and_then(FullStore::of),
             unfinished: server.keyed_gauge().unfinished_requests(),
+            errors: may_read_texts.then(|| server.recent_errors()),
+            full_limits: server.full_limits(may_read_texts),
             ..Self::without_server()
         }
     }
 
     /// Reads the part of the state that a process without a server has too.
     pub fn without_server() -> Self {
-        let certificate_seconds_left = first_certificate_expiry().map(seconds_until);
-        Self { sent: CallCounts::sent(), certificate_seconds_left, ..Self::default() }
+        Self {
+            sent: CallCounts::sent(),
+            certificate_seconds_left: certificate_seconds_left(),
+            ..Self::default()
+        }
     }
+}
+
+fn certificate_seconds_left() -> Option<i64> {
+    first_certificate_expiry().map(seconds_until)
 }
 
 fn first_certificate_expiry() -> Option<SystemTime> {

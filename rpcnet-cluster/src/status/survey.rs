@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{CallTree, ServerStatus, graph::CallGraph};
+use super::{CallTree, Cause, ServerStatus, diagnosis::states::full_limit, graph::CallGraph, is_in};
 
 /// The id, the name and the report of a worker.
 pub type Reading = (Uuid, String, ServerStatus);
@@ -62,6 +62,30 @@ impl Survey {
                 graph.add(worker, earlier, status);
             }
         }
-        graph.tree(name)
+
+        let mut tree = graph.tree(name);
+        if let Some(name) = name {
+            // The calls that fill a limit may never end, and then have no row.
+            let is_in_tree =
+                |method: &str| is_in(method, name) || tree.methods.iter().any(|row| row.method == method);
+            tree.causes.extend(self.full_limits(is_in_tree));
+        }
+        tree
+    }
+
+    /// Returns the full limits of the workers that serve a selected method.
+    pub fn full_limits(&self, is_selected: impl Fn(&str) -> bool) -> Vec<Cause> {
+        let causes = self.0.iter().filter_map(|((worker, _), reports)| {
+            let (_, status) = reports.back()?;
+            let method = status.methods.keys().find(|method| is_selected(method))?;
+
+            let cause = |limit| Cause {
+                method: method.clone(),
+                workers: vec![worker.clone()],
+                problem: full_limit(limit),
+            };
+            Some(status.full_limits.iter().map(cause))
+        });
+        causes.flatten().collect()
     }
 }

@@ -362,3 +362,35 @@ fn a_worker_that_has_left_can_have_been_killed_in_its_drain() {
     let evidence = Evidence { member: Some(member(1, "shop-1", MemberState::Left)), ..Evidence::default() };
     assert!(diagnose(&evidence)[0].text.ends_with("after a graceful shutdown, or was killed during one"));
 }
+
+#[tokio::test]
+async fn the_page_keeps_an_idle_method_only_if_it_leads_to_calls() {
+    let report = |count: u64| {
+        let calls = |methods: &[(&str, u64)]| {
+            CallCounts(
+                methods
+                    .iter()
+                    .map(|(name, count)| ((*name).into(), [("OK".into(), vec![*count])].into()))
+                    .collect(),
+            )
+        };
+        let sent = [
+            ("Web/order", calls(&[("Mail/send", 1), ("Stock/get", count)])),
+            ("Web/refund", calls(&[("Mail/send", 1)])),
+        ];
+
+        ServerStatus {
+            methods: sent.iter().map(|(name, _)| ((*name).into(), None)).collect(),
+            calls: calls(&[("Web/order", 1), ("Web/refund", 1)]),
+            sent: sent.map(|(name, calls)| (name.into(), calls)).into(),
+            ..ServerStatus::default()
+        }
+    };
+    let mut survey = Survey::default();
+    survey.record([1, 2].map(|count| (Uuid::nil(), "web".to_owned(), report(count))));
+
+    let mut tree = survey.tree(None);
+    assert_eq!(tree.methods.len(), 5);
+    tree.remove_idle_methods();
+    assert_eq!(Vec::from_iter(tree.methods.iter().map(|row| &*row.method)), ["Web/order", "Stock/get"]);
+}

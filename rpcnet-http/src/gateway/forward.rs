@@ -36,8 +36,8 @@ pub(super) async fn invoke(
 
     let mut timer =
         CallTimer::start(&mut Request::untyped(label, Bytes::new(), CallOptions::new()), Instant::now());
-    let result = forward(client, Request { measure: false, ..request }, caller_timeout).await;
-    timer.finish(result.as_ref());
+    let mut result = forward(client, Request { measure: false, ..request }, caller_timeout).await;
+    timer.finish_and_watch(&mut result);
     result
 }
 

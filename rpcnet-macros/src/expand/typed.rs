@@ -25,7 +25,7 @@ impl Expansion<'_> {
             quote! {
                 #(#cfgs)*
                 fn #function #impl_generics() -> #method_type #where_clause {
-                    #private::Method::new(&#descriptor, #arguments, #response) #described
+                    #private::Method::new(&#descriptor, #arguments, #response) #described .probe_error().with_error_printer()
                 }
             }
         });

@@ -3,6 +3,7 @@
 //! The pool of sqlx does not fit. It pings a returned connection without a timeout, keeps connections to a former primary, and
 //! replaces a connection whose statement still runs in PostgreSQL.
 
+mod password_file;
 mod target;
 mod url;
 

@@ -1,9 +1,10 @@
 //! Reads the URL of a database without logging its values.
 
-use rpcnet::private::{StoreUrl, without_logs};
+use rpcnet::private::StoreUrl;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
-use crate::error::DatabaseError;
+use super::password_file;
+use crate::error::{DatabaseError, ESCAPE_ADVICE};
 
 /// The parameters that sqlx reads, besides `options[name]`.
 const PARAMETERS: [&str; 18] = [
@@ -43,11 +44,13 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
     // The store always connects to the primary.
     url.take("target_session_attrs");
 
+    let has_password = login.split_once(':').is_some_and(|(_, password)| password != "@")
+        || url.get("password").is_some()
+        || std::env::var("PGPASSWORD").is_ok();
+
     let parse_host = |host: &str| {
-        // sqlx logs an unknown parameter with its value, which can be the password after a misspelled name.
-        let text = url.with_base(&format!("{scheme}://{login}{}{path}", host.trim()));
-        let parsed = without_logs(|| text.parse::<PgConnectOptions>());
-        let options = parsed.map_err(|_| DatabaseError::Settings)?;
+        let options =
+            parse_with_driver(&format!("{scheme}://{login}{}{path}", host.trim()), &url, has_password)?;
 
         // sqlx always trusts the certificates of the system. As in libpq, naming them turns the verification on.
         Ok(match (uses_system_roots, has_mode) {
@@ -68,8 +71,55 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
         );
     }
 
-    url.warn_about_unknown_parameters(|name| PARAMETERS.contains(&name) || name.starts_with("options"));
+    url.warn_about_unknown_parameters(is_read_by_driver);
     Ok(options)
+}
+
+fn is_read_by_driver(name: &str) -> bool {
+    PARAMETERS.contains(&name) || name.starts_with("options[")
+}
+
+/// Passes the URL of one host to sqlx, without the input that sqlx would log.
+fn parse_with_driver(
+    base: &str,
+    url: &StoreUrl<'_>,
+    has_password: bool,
+) -> Result<PgConnectOptions, DatabaseError> {
+    // The value of an unknown parameter can be the password after a misspelled name. A parameter after `#` has no effect.
+    let parameters =
+        Vec::from_iter(url.parameters().filter(|(name, _)| is_read_by_driver(name) && !base.contains('#')));
+    let base = base.split('#').next().unwrap_or(base);
+
+    // With an empty password, sqlx does not read the password file.
+    let parse = |query: &str| format!("{base}?{query}").parse::<PgConnectOptions>();
+    let parse_without_password = |query: &str| parse(&format!("{query}&password="));
+
+    if parse_without_password("").is_err() {
+        return Err(DatabaseError::Url(format!(
+            "the URL has an invalid password, host or port; {ESCAPE_ADVICE}"
+        )));
+    }
+    if let Some((name, _)) = parameters.iter().find(|(_, text)| parse_without_password(text).is_err()) {
+        return Err(invalid_parameter(name));
+    }
+
+    let query = Vec::from_iter(parameters.iter().map(|(_, text)| *text)).join("&");
+    Ok(if has_password {
+        parse(&query)?
+    } else {
+        password_file::add_password(parse_without_password(&query)?)
+    })
+}
+
+fn invalid_parameter(name: &str) -> DatabaseError {
+    let expected = match name {
+        "sslmode" | "ssl-mode" => "`disable`, `allow`, `prefer`, `require`, `verify-ca` or `verify-full`",
+        "hostaddr" => "an IP address",
+        _ => "a whole number in its range",
+    };
+    DatabaseError::Url(format!(
+        "set the parameter `{name}` of the URL to {expected}, and separate parameters with `&`"
+    ))
 }
 
 /// Converts the parameters `host=a,b&port=1,2` to `a:1,b:2`. Leaves a single host to sqlx.
@@ -80,7 +130,7 @@ fn take_host_list(url: &mut StoreUrl<'_>) -> Result<Option<String>, DatabaseErro
     let ports = url.take("port").unwrap_or_default();
     let ports: Vec<_> = ports.split(',').collect();
     if ports.len() != 1 && ports.len() != hosts.split(',').count() {
-        return Err(DatabaseError::Settings);
+        return Err(DatabaseError::Url("give `port` one value, or one for each `host`".to_owned()));
     }
 
     let address = |(host, port): (&str, &&str)| match host.contains(':') {
@@ -97,6 +147,20 @@ mod tests {
     #[test]
     fn rejects_the_url_of_another_database() {
         assert!(matches!(parse(StoreUrl::new("mysql://shop@db/orders")), Err(DatabaseError::Settings)));
+    }
+
+    #[test]
+    fn an_error_names_the_invalid_part_without_its_value() {
+        for (rest, part) in [
+            ("db/orders?sslmode=secret", "`sslmode` of the URL to `disable`"),
+            ("db/orders?sslmode=require&port=secret", "`port`"),
+            ("shop:secret/1@db/orders", "`/` as %2F"),
+            ("shop:secret?1@db/orders", "password"),
+            ("shop:secret#1@db/orders", "password"),
+        ] {
+            let error = parse(StoreUrl::new(&format!("postgres://{rest}"))).unwrap_err().to_string();
+            assert!(error.contains(part) && !error.contains("secret"), "{error}");
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ use std::{
 
 use rpcnet::{
     Context,
-    private::StoreUrl,
+    private::{LastingFault, StoreUrl},
     store::{
         Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
@@ -203,7 +203,7 @@ impl PostgresStore {
 
 /// Ends when the store is dropped.
 async fn clean_up_periodically(records: Weak<Records>, connections: Connections) {
-    let mut has_failed = false;
+    let mut fault = LastingFault::default();
 
     loop {
         // An overdue transaction can be a claim that was reported as not executed. A retry must not find it.
@@ -211,10 +211,16 @@ async fn clean_up_periodically(records: Weak<Records>, connections: Connections)
         let Some(records) = records.upgrade() else { return };
 
         let result = records.clean_up().await;
-        if let (Err(error), false) = (&result, has_failed) {
-            tracing::warn!(%error, "cannot remove the expired records of keyed calls");
+        let now = tokio::time::Instant::now().into_std();
+        match result {
+            Err(error) if let Some(seconds) = fault.handle_failure(now) => {
+                tracing::warn!(%error, seconds, "cannot remove the expired records of keyed calls");
+            }
+            Ok(()) if let Some(seconds) = fault.handle_success(now) => {
+                tracing::info!(seconds, "the expired records of keyed calls are removed again");
+            }
+            _ => {}
         }
-        has_failed = result.is_err();
     }
 }
 

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::MethodId;
 
-/// The minimum time between two equal warnings. It is real time, like that of the log.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum time between two equal warnings.
+pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of subjects per event and interval. A subject can come from a peer.
 const SUBJECTS_MAX: usize = 64;

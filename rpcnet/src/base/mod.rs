@@ -2,8 +2,10 @@
 
 pub(crate) mod causes;
 mod error;
+pub(crate) mod error_text;
 mod handover;
 mod http_status;
+pub(crate) mod lasting;
 pub(crate) mod log_limit;
 pub(crate) mod machine_sleep;
 mod metadata;
@@ -19,7 +21,6 @@ mod resume_mark;
 mod sentence;
 pub(crate) mod shard;
 mod status;
-pub(crate) mod subscriber;
 pub mod text;
 pub(crate) mod time;
 mod trace_context;

@@ -193,6 +193,11 @@ impl Context {
         !self.inner.peer.connection.0.is_nil()
     }
 
+    /// Returns the number of the connection at its server, or 0 without one.
+    pub(crate) fn connection_number(&self) -> u64 {
+        self.inner.peer.connection.1
+    }
+
     pub(crate) fn is_in_process(&self) -> bool {
         self.inner.peer.accepted_at.is_none()
     }

@@ -45,4 +45,3 @@ pub(crate) use self::{
     peer::PeerInfo,
     retry_history::RetryHistory,
 };
-pub use response::hide_error_texts;

@@ -6,10 +6,18 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Context;
+use crate::descriptor::MethodLayout;
 
 /// The time with at least one open nested call. The sum of parallel calls could hide a line in the handler itself.
 #[derive(Debug, Default)]
-pub(crate) struct NestedTime(Mutex<Periods>);
+pub(crate) struct NestedTime(Mutex<Times>);
+
+#[derive(Debug, Default)]
+struct Times {
+    total: Periods,
+    /// Explains a timeout in the log.
+    by_method: Vec<(&'static MethodLayout, Periods)>,
+}
 
 #[derive(Debug, Default)]
 struct Periods {
@@ -21,7 +29,48 @@ struct Periods {
 impl NestedTime {
     #[inline]
     pub(crate) fn get(&self) -> Duration {
-        self.0.lock().ended
+        self.0.lock().total.ended
+    }
+
+    /// Returns the method whose calls have taken longest, including the open ones, and their time.
+    pub(crate) fn slowest(&self) -> Option<(&'static str, Duration)> {
+        let time =
+            |periods: &Periods| periods.ended + periods.open_since.map_or(Duration::ZERO, |at| at.elapsed());
+
+        let times = self.0.lock();
+        times
+            .by_method
+            .iter()
+            .map(|(method, periods)| (method.descriptor.path, time(periods)))
+            .max_by_key(|(_, time)| *time)
+    }
+
+    fn update(&self, method: Option<&'static MethodLayout>, change: fn(&mut Periods, Instant)) {
+        let now = Instant::now();
+        let Times { total, by_method } = &mut *self.0.lock();
+        change(total, now);
+
+        let Some(method) = method else { return };
+        let index =
+            by_method.iter().position(|(known, _)| std::ptr::eq(*known, method)).unwrap_or_else(|| {
+                by_method.push((method, Periods::default()));
+                by_method.len() - 1
+            });
+        change(&mut by_method[index].1, now);
+    }
+}
+
+impl Periods {
+    fn open(&mut self, now: Instant) {
+        self.open_calls += 1;
+        self.open_since.get_or_insert(now);
+    }
+
+    fn close(&mut self, now: Instant) {
+        self.open_calls -= 1;
+        if let Some(since) = self.open_since.take_if(|_| self.open_calls == 0) {
+            self.ended += now - since;
+        }
     }
 }
 
@@ -29,30 +78,22 @@ impl NestedTime {
 #[derive(Debug)]
 pub(crate) struct NestedCall {
     parent: Context,
+    method: Option<&'static MethodLayout>,
 }
 
 impl NestedCall {
     /// Returns `None` outside of a handler.
     #[inline]
-    pub(crate) fn start() -> Option<Self> {
+    pub(crate) fn start(method: Option<&'static MethodLayout>) -> Option<Self> {
         let parent = Context::current()?;
-        {
-            let mut periods = parent.nested_time().0.lock();
-            periods.open_calls += 1;
-            periods.open_since.get_or_insert_with(Instant::now);
-        }
-        Some(Self { parent })
+        parent.nested_time().update(method, Periods::open);
+        Some(Self { parent, method })
     }
 }
 
 impl Drop for NestedCall {
     fn drop(&mut self) {
-        let Periods { ended, open_calls, open_since } = &mut *self.parent.nested_time().0.lock();
-
-        *open_calls -= 1;
-        if let Some(since) = open_since.take_if(|_| *open_calls == 0) {
-            *ended += since.elapsed();
-        }
+        self.parent.nested_time().update(self.method, Periods::close);
     }
 }
 
@@ -69,7 +110,7 @@ mod tests {
         let parent = Context::new(CallHead::plain("Orders/list"), None, &Arc::default());
 
         for width in [20, 0, 1] {
-            let _calls: Vec<_> = (0..width).map(|_| parent.enter(NestedCall::start)).collect();
+            let _calls: Vec<_> = (0..width).map(|_| parent.enter(|| NestedCall::start(None))).collect();
             tokio::time::sleep(second).await;
         }
         assert_eq!(parent.nested_time().get(), 2 * second);

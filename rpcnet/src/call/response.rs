@@ -1,30 +1,16 @@
 //! The encoded response of a method.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
 use super::nested_outcome::NestedFailures;
 use crate::{
-    base::{AppError, Attachment, CallError, MethodId, ResponseKind, ResponseMark, align_start},
+    base::{AppError, Attachment, CallError, MethodId, ResponseKind, ResponseMark, align_start, error_text},
     codec::{Codec, named_to_json, plain_json::ErrorDetails},
-    descriptor::MethodLayout,
+    descriptor::{MethodLayout, PrintedError},
     streaming::Streaming,
 };
-
-static HIDES_ERROR_TEXTS: AtomicBool = AtomicBool::new(false);
-
-/// Keeps the texts of the errors that methods return out of the log, the live page and the reports of this process.
-///
-/// Call it at the start of each program if these texts can contain personal data. The log still names the method and the worker where
-/// an error began, and callers still get the error.
-///
-/// ```
-/// rpcnet::hide_error_texts();
-/// ```
-pub fn hide_error_texts() {
-    HIDES_ERROR_TEXTS.store(true, Relaxed);
-}
 
 /// The encoded response of a method.
 #[derive(Debug)]
@@ -45,24 +31,27 @@ impl Response {
         Self { kind, payload: payload.into(), items: None }
     }
 
-    /// Returns the error of the method with its causes, for logs. `layout` is that of the request.
+    /// Returns the error of the method for a log or a report. `layout` is that of the request.
     #[doc(hidden)]
     pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
-        if HIDES_ERROR_TEXTS.load(Relaxed) {
-            return "(hidden)".to_owned();
-        }
-        format!("{:?}", self.to_app_error(layout))
+        error_text::of_program(self.print_error(layout).text)
     }
 
-    pub(crate) fn to_app_error(&self, layout: Option<&MethodLayout>) -> AppError {
-        let layout = layout.filter(|_| Codec::of_message(&self.payload) != Codec::Json);
-        let as_json = layout.and_then(|layout| layout.err.write_as_json(&self.payload).ok());
-        let without_details = || self.payload.slice_ref(ErrorDetails::split(&self.payload).0);
-        let payload = as_json.map_or_else(without_details, Bytes::from);
-        match Self::new(self.kind, payload).into_result() {
-            Err(CallError::App(error)) => error,
-            _ => AppError::msg(""),
-        }
+    pub(crate) fn print_error(&self, layout: Option<&MethodLayout>) -> PrintedError {
+        let codec = Codec::of_message(&self.payload);
+        let (payload, _) = ErrorDetails::split(&self.payload);
+
+        let printed = if self.kind == ResponseKind::AppError {
+            codec
+                .decode::<AppError>(payload)
+                .ok()
+                .map(|error| PrintedError::new(&(), &format_args!("{error:?}")))
+        } else {
+            // This runs code of the user, which must not fail the call.
+            let print = || layout.and_then(|layout| layout.print_error.get()?(&layout.err, payload));
+            catch_unwind(AssertUnwindSafe(print)).ok().flatten()
+        };
+        printed.unwrap_or_else(|| PrintedError::new(&(), &"an error of a type that this process cannot read"))
     }
 
     /// Converts the response for a caller that does not know the types of the method.

@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::{DescribedType, MethodDescriptor};
+use super::{DescribedType, MethodDescriptor, PrintError};
 use crate::{
     base::MethodId,
     codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed},
@@ -38,6 +38,8 @@ pub struct MethodLayout {
     pub(crate) described_types: OnceLock<&'static [DescribedType]>,
     /// Set by a server if the error type implements [`HttpStatus`](crate::HttpStatus).
     pub(crate) http_status: OnceLock<ReadHttpStatus>,
+    /// Set by the generated code.
+    pub(crate) print_error: OnceLock<PrintError>,
 }
 
 /// Decodes an error, and returns its HTTP status.
@@ -62,6 +64,7 @@ impl MethodLayout {
             ok,
             err,
             http_status: OnceLock::new(),
+            print_error: OnceLock::new(),
             described_types: OnceLock::new(),
         };
         layout.fingerprint = layout.fingerprint_with(layout.arguments.description());

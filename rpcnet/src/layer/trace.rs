@@ -8,7 +8,7 @@ use tracing::Instrument;
 use super::{BoxError, ClientRequest, ResponseFuture, ServerRequest};
 use crate::{
     base::Status,
-    call::{ExecutionTracker, Response},
+    call::{ExecutionTracker, MethodName, Response},
     telemetry::span::{CallSpan, Destination},
 };
 
@@ -73,10 +73,12 @@ impl TraceableRequest for ServerRequest {}
 mod sealed {
     //! The private methods of [`TraceableRequest`](super::TraceableRequest).
 
-    use super::{CallSpan, ExecutionTracker};
+    use super::{CallSpan, ExecutionTracker, MethodName};
 
     pub trait Sealed {
         fn tracker(&self) -> &ExecutionTracker;
+
+        fn method_name(&self) -> MethodName;
 
         /// Returns `None` if the call needs no span.
         fn new_span(&mut self) -> Option<CallSpan>;
@@ -84,6 +86,10 @@ mod sealed {
 }
 
 impl sealed::Sealed for ClientRequest {
+    fn method_name(&self) -> MethodName {
+        self.request.name.clone()
+    }
+
     fn tracker(&self) -> &ExecutionTracker {
         &self.tracker
     }
@@ -109,6 +115,11 @@ impl sealed::Sealed for ClientRequest {
 }
 
 impl sealed::Sealed for ServerRequest {
+    fn method_name(&self) -> MethodName {
+        self.descriptor()
+            .map_or_else(|| MethodName::Owned(self.method().into()), |method| MethodName::Static(method.path))
+    }
+
     fn tracker(&self) -> &ExecutionTracker {
         &self.tracker
     }
@@ -157,11 +168,13 @@ where
             return Box::pin(async move { response.await.map_err(|error| tracker.status_from_error(error)) });
         };
         let span = call.span().clone();
+        let method = request.method_name();
         let mut outcome = SpanOutcome { call, tracker };
         let response = span.in_scope(|| self.inner.call(request));
         let traced = async move {
-            let result = response.await.map_err(|error| outcome.tracker.status_from_error(error));
+            let mut result = response.await.map_err(|error| outcome.tracker.status_from_error(error));
             outcome.call.finish(result.as_ref());
+            outcome.call.watch_stream(&method, &mut result);
             result
         };
         Box::pin(traced.instrument(span))

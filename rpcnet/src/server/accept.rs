@@ -29,7 +29,10 @@ use super::{
     router::Router,
     settings::ServerSettings,
 };
-use crate::transport::{AcceptedConnection, Identity, Listener, Peer};
+use crate::{
+    base::log_limit::warning_due,
+    transport::{AcceptedConnection, Identity, Listener, Peer},
+};
 
 /// The pause after a failed accept. A cause such as a lack of file descriptors persists for a while, and without a pause
 /// the loop would keep a core busy.
@@ -154,7 +157,9 @@ impl AcceptLoop {
                 tracing::debug!(%error, "connection closed before it was accepted");
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
+                if let Some(suppressed) = warning_due("failed accept", &error.to_string()) {
+                    tracing::warn!(%error, suppressed, "cannot accept a connection");
+                }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
@@ -170,14 +175,18 @@ impl AcceptLoop {
                 if connections.len() - self.table.len() < RETIRING_CONNECTIONS_MAX
                     && connections.get(&id).is_some_and(|handle| handle.retire(IDLE_CLOSE_DELAY)) =>
             {
-                tracing::info!(%peer, "closing the longest idle connection: `connections_max` was reached");
+                if let Some(suppressed) = warning_due("retired connection", "") {
+                    tracing::info!(%peer, suppressed, "closing the longest idle connection: `connections_max` was reached");
+                }
                 self.table.remove(id);
                 return true;
             }
             Room::AfterClosing(_) => self.table.len(),
             Room::Full { limit } => limit,
         };
-        tracing::warn!(%peer, limit, "connection rejected: too many busy connections (limit: `connections_max`)");
+        if let Some(suppressed) = peer.line_due("rejected connection", "") {
+            tracing::warn!(%peer, limit, suppressed, "connection rejected: too many busy connections (limit: `connections_max`)");
+        }
         false
     }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{Executed, Reason, Status},
+    call::Context,
     transport::{Identity, IdentityPattern, InvalidIdentityPattern},
 };
 
@@ -10,6 +11,8 @@ use crate::{
 pub(crate) struct AccessRules {
     rules: Vec<AccessRule>,
     pub(super) anonymous_calls: AnonymousCalls,
+    /// Whether the server listens on the loopback interface without TLS.
+    pub(super) is_unsecured_loopback: bool,
 }
 
 /// The treatment of a call of a restricted method that arrives without an identity.
@@ -90,6 +93,19 @@ impl AccessRules {
         let most_specific = matching().map(|rule| &rule.methods).max()?;
         let applied = matching().filter(|rule| rule.methods == *most_specific);
         Some(applied.flat_map(|rule| rule.callers.clone()).collect())
+    }
+
+    /// Returns whether the caller of the report `method` may read the texts of errors, which can contain the data of other callers.
+    ///
+    /// A rule for `*` is not enough: programs write it for their customers, without thinking of the reports.
+    pub(super) fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
+        let Some(caller) = call.identity() else {
+            // A layer can check a token without setting an identity.
+            return self.is_unsecured_loopback && call.metadata().get("authorization").is_none();
+        };
+
+        self.rules.iter().any(|rule| rule.methods != MethodPattern::All && rule.matches(method))
+            && self.allowed_callers(method).iter().flatten().any(|pattern| pattern.matches(caller))
     }
 }
 

@@ -736,7 +736,7 @@ impl ServerBuilder {
     /// ([`allow`](Self::allow)) is invalid.
     pub async fn bind(mut self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
-        let router =
+        let mut router =
             finish_router(self.router, self.access_rules, self.slots, &self.without_automatic_limit)?;
         let listener = match address.check_form() {
             Ok(()) => self.transport.listen(&address).await,
@@ -747,6 +747,11 @@ impl ServerBuilder {
                 let address = listener.address();
                 let identity = self.transport.identity();
                 self.settings.gateways.own_identity.clone_from(&identity);
+
+                let is_loopback = address.socket_addr().is_some_and(|addr| addr.ip().is_loopback());
+                router.access_rules.is_unsecured_loopback =
+                    is_loopback && identity.is_none() && !self.transport.requires_credentials();
+
                 let has_services = !router.services.lock().is_empty();
                 let kind = PortKind::Rpc { identity: identity.clone(), has_services };
 

@@ -21,6 +21,7 @@ use super::layers::{self, LayerIdentities, RouterService, ServerRequest};
 use super::{
     admission::{Admission, RunPermit},
     execution::{Execution, catch_panic, poll_or_catch_panic},
+    full_limits::OpenConnections,
     gateways::TrustedGateways,
     handler::{HandlerFuture, ReceivedRequest},
     keyed::not_keyed_error,
@@ -29,12 +30,12 @@ use super::{
     settings::ServerSettings,
 };
 use crate::{
-    base::{Executed, MethodId, Reason, ResponseKind, Status, shard},
-    call::{Context, MethodName, Response},
+    base::{Executed, Reason, ResponseKind, Status, shard},
+    call::{Context, Response},
     codec::plain_json::{self, ErrorDetails},
     descriptor::{Idempotency, MethodLayout},
     idempotency::IdempotencyCache,
-    telemetry::metrics::{self, CallTimer},
+    telemetry::call_end::ServedCall,
     wire::{Limits, MethodVersions, ServerIds},
 };
 
@@ -51,6 +52,7 @@ pub(crate) struct RequestDispatcher {
     pub(super) node: Option<Arc<dyn ServerNode>>,
     pub(crate) methods: MethodVersions,
     pub(crate) admission: Arc<Admission>,
+    pub(super) connections: OpenConnections,
     /// The tower layers around every method, if the server has any.
     #[cfg(feature = "tower")]
     pub(crate) layers: Option<RouterService>,
@@ -88,6 +90,7 @@ impl RequestDispatcher {
             process_id: Uuid::new_v4(),
             node: settings.node.get().cloned(),
             admission: settings.admission(),
+            connections: OpenConnections::new(settings.connections_max),
             #[cfg(feature = "tower")]
             layers_can_read_responses: settings.layers.can_read_responses
                 || settings.once_layers.can_read_responses,
@@ -126,17 +129,10 @@ impl RequestDispatcher {
     }
 
     /// Starts to measure a call that has arrived at `now`.
-    pub(super) fn start_timer(
-        &self,
-        method: MethodId,
-        now: Instant,
-        deadline: Option<std::time::Instant>,
-    ) -> CallTimer {
-        let name = || match self.router.find(method) {
-            Some(route) => route.name.clone(),
-            None => MethodName::Static(metrics::OTHER_METHOD),
-        };
-        CallTimer::start_at_server(method, name, now, deadline)
+    #[inline]
+    pub(super) fn start_call(&self, context: Context, now: Instant) -> ServedCall {
+        let route = self.router.find(context.head().method);
+        ServedCall::new(route.map_or(&self.router.unknown_method_errors, |route| &route.errors), context, now)
     }
 
     /// Finds the method of a call, and checks the access rules. Returns the future that runs the call.

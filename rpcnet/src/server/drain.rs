@@ -261,6 +261,11 @@ impl ServerHandle {
         self.channel.local_calls.get().is_some_and(|calls| calls.forbids(method, identity))
     }
 
+    /// Returns `None` unless the server serves or drains.
+    pub(super) fn dispatcher(&self) -> Option<Arc<RequestDispatcher>> {
+        self.channel.local_calls.get()?.dispatcher.upgrade()
+    }
+
     /// Shuts the server down gracefully, and waits until it has stopped.
     ///
     /// 1. The server tells each client which of its calls was the last to be accepted. It accepts no further connections, except

@@ -21,7 +21,6 @@ use crate::{
     base::{Executed, Reason, ResponseKind, Status},
     call::{Context, Response},
     streaming::{ItemSource, PollFill, Streaming},
-    telemetry::errors,
     wire::{Reservation, flow_control::ItemQueue},
 };
 
@@ -80,8 +79,7 @@ impl Future for Execution {
         }
 
         if let Some(error) = result.as_ref().ok().filter(|response| response.kind != ResponseKind::Ok) {
-            let Route { name, method, worker, .. } = &*self.route;
-            errors::handle_returned(name, *method, worker.get(), &self.request.context, error);
+            self.route.errors.handle_returned(self.route.method, &self.request.context, error);
         }
 
         if let Ok(response) = &mut result

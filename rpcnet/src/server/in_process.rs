@@ -124,8 +124,8 @@ impl CallInvoker for InProcessChannel {
         let new_id = request.tracking_id().filter(|id| self.request_ids.first_target(*id).is_none());
 
         let mut timer = CallTimer::start(&mut request, now);
-        let result = self.run(request, now).await;
-        timer.finish(result.as_ref());
+        let mut result = self.run(request, now).await;
+        timer.finish_and_watch(&mut result);
 
         let mut result = result.map_err(|status| {
             if let (Some(id), Executed::No) = (new_id, status.executed()) {

@@ -57,27 +57,28 @@ impl LocalCall {
 
         let (deadline, origin) = request.deadline_with_origin(now.into_std());
         let lifetime = Lifetime { deadline: deadline.map(Instant::from_std), is_stopped };
-        let mut timer = dispatcher.start_timer(head.method, now, deadline);
 
         let context = Context::new(head, deadline, &peer);
+        let mut served = dispatcher.start_call(context.clone(), now);
         let options = request.options;
         let request = ReceivedRequest {
-            context: context.clone(),
+            context,
             payload: request.payload,
             items: request.items,
             response_codecs: Codecs::ALL,
             permits: CallPermits { memory, ..CallPermits::default() },
         };
-        let result = if lifetime.deadline.is_some_and(|deadline| deadline <= now) {
+        let mut result = if lifetime.deadline.is_some_and(|deadline| deadline <= now) {
             let message = "the deadline had passed when the call arrived";
             Err(Status::new(Reason::DeadlineExceeded, Executed::No, message))
         } else {
             run_in_task(dispatcher, request, &runtime, lifetime).await
         };
 
-        let mark = result.as_ref().ok().and_then(|response| context.response_extras().mark_of(response));
+        let mark =
+            result.as_ref().ok().and_then(|response| served.context.response_extras().mark_of(response));
         Attempts::record(&options, mark == Some(ResponseMark::NotExecuted), result.as_ref().err());
-        timer.finish_at_server(&context, result.as_ref());
+        served.finish_and_watch(&mut result);
         origin.explain_result(result)
     }
 }

@@ -21,7 +21,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct LocalCalls {
     /// Weak, because the handles of a server must not keep its services and its store alive.
-    dispatcher: Weak<RequestDispatcher>,
+    pub(super) dispatcher: Weak<RequestDispatcher>,
     /// The runtime of the server. That of the gateway can differ.
     runtime: Handle,
     memory: ConnectionMemory,

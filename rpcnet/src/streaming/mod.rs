@@ -1,6 +1,7 @@
 //! Streams of values as arguments and results of calls.
 
 pub(crate) mod encoding;
+mod on_abort;
 pub(crate) mod replay;
 mod sender;
 mod source;

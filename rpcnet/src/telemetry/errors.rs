@@ -1,55 +1,182 @@
-//! Logs the errors of handlers with their *source*: the method and the worker where an error began.
+//! Logs failed calls and streams, and keeps the last errors of a server for its report.
 //!
-//! The source travels beside the error, in the head of the response. Programs, records and HTTP clients therefore never get it.
+//! The *source* of an error is the method and the worker where it began. It travels beside the error, in the head of the response.
+//! Programs, records and HTTP clients therefore never get it.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{fmt::Write, sync::OnceLock, time::Duration};
 
-use super::metrics::is_own_method;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::{
+    error_kinds::{ErrorKinds, Kind, Wording},
+    metrics::{OTHER_METHOD, Outcome, is_own_method},
+};
 use crate::{
-    base::{MethodId, log_limit::warning_due},
-    call::{Context, Response},
-    descriptor::MethodLayout,
+    base::{Code, MethodId, Reason, Status, error_text, log_limit::warning_due},
+    call::{Context, MethodName, Response},
+    descriptor::{MethodLayout, PrintedError},
+    schema::Schema,
+    transport::Identity,
     wire::truncate_text,
 };
 
 /// The target of the events. Applications name it in their filters, so it must not change.
 const TARGET: &str = "rpcnet::errors";
 
-/// The maximum length of an error in the log, and of a source.
-const TEXT_BYTES_MAX: usize = 512;
+const SOURCE_BYTES_MAX: usize = 512;
 
-/// Logs the error that a handler has returned. A `worker` of a cluster also passes the source to its client.
-#[cold]
-pub(crate) fn handle_returned(
-    method: &str,
-    layout: Option<&MethodLayout>,
-    worker: Option<&String>,
-    context: &Context,
-    error: &Response,
-) {
-    // Their errors are part of a protocol, such as the refusal of a node that is leaving.
-    if is_own_method(method) {
-        return;
+/// The maximum number of errors per method in a report.
+const REPORTED_ERRORS_MAX: usize = 4;
+
+/// The errors of one method of a server.
+#[derive(Debug)]
+pub(crate) struct MethodErrors {
+    pub(super) method: MethodName,
+    /// The name of the server in its cluster. Only a worker passes the source of an error to its client.
+    pub(crate) worker: OnceLock<String>,
+    kinds: Mutex<ErrorKinds>,
+}
+
+/// One of the last errors of a method.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RecentError {
+    /// The outcome in the metrics, such as `APP_ERROR`.
+    pub code: String,
+    /// The text in the log.
+    pub text: String,
+}
+
+impl MethodErrors {
+    pub(crate) fn new(method: MethodName) -> Self {
+        Self { method, worker: OnceLock::new(), kinds: Mutex::default() }
     }
 
-    let nested = context.response_extras().nested_source.take();
-    let source = nested.or_else(|| Some(format!("{method} on {}", worker?).into()));
-    let source = source.as_deref().map(|source| truncate_text(source, TEXT_BYTES_MAX));
-
-    // The normal errors of a method must not hide those of a deeper one.
-    if let Some(suppressed) = warning_due("handler error", &[method, source.unwrap_or_default()].concat()) {
-        // This runs the `Deserialize` of the user, which must not fail the call.
-        let text = catch_unwind(AssertUnwindSafe(|| error.error_text(layout))).unwrap_or_default();
-        let error = truncate_text(&text, TEXT_BYTES_MAX);
-        tracing::warn!(target: TARGET, method, ?error, began_in = source.map(tracing::field::debug), suppressed, "handler returned an error");
+    /// Returns the last error of each kind, the newest first.
+    pub(crate) fn recent(&self) -> Vec<RecentError> {
+        let kinds = self.kinds.lock();
+        let texts = kinds.last_texts().take(REPORTED_ERRORS_MAX);
+        texts
+            .map(|(outcome, text)| RecentError { code: outcome.name().to_owned(), text: text.to_owned() })
+            .collect()
     }
-    context.response_extras().source = worker.and(source).map(Into::into);
+
+    /// Logs the error that the handler has returned, and sets the source of its response.
+    #[cold]
+    pub(crate) fn handle_returned(
+        &self,
+        layout: Option<&MethodLayout>,
+        context: &Context,
+        response: &Response,
+    ) {
+        let (method, worker) = (&*self.method, self.worker.get());
+        if is_protocol_method(method) {
+            return;
+        }
+
+        let nested = context.response_extras().nested_source.take();
+        let source = nested.or_else(|| Some(format!("{method} on {}", worker?).into()));
+        let source = source.as_deref().map(|source| truncate_text(source, SOURCE_BYTES_MAX));
+        context.response_extras().source = worker.and(source).map(Into::into);
+
+        let PrintedError { variant, text } = response.print_error(layout);
+        let error = error_text::of_program(&text);
+        let nested = source.and_then(|source| source.split(" on ").next()).map(MethodId::from_name);
+
+        if let Some(suppressed) =
+            self.add(Kind { variant, nested, ..Kind::new(Outcome::AppError) }, &error, &error)
+        {
+            warn!(target: TARGET, method, variant, ?error, began_in = source.map(tracing::field::debug), suppressed, "handler returned an error");
+        }
+    }
+
+    /// Logs a call that the server or a layer has failed.
+    #[cold]
+    pub(super) fn handle_status(&self, context: &Context, status: &Status) {
+        // The client continues these calls at another worker.
+        if status.reason() == Reason::Draining || context.is_lookup_only() {
+            return;
+        }
+
+        // These have a line of their own, with more than the caller may read.
+        let is_logged =
+            matches!(status.reason(), Reason::Panicked | Reason::StoreUnavailable | Reason::StepIncomplete);
+        let due = self.add_status(Outcome::Failed(status.code()), status).filter(|_| !is_logged);
+
+        if let Some((error, suppressed)) = due {
+            let (method, code) = (&*self.method, status.code().name());
+            let caller = context.identity().map(Identity::as_str);
+            warn!(target: TARGET, method, code, ?error, caller, suppressed, "the server failed a call");
+        }
+    }
+
+    #[cold]
+    pub(super) fn handle_stream_error(&self, status: &Status) {
+        if let Some((error, suppressed)) = self.add_status(Outcome::StreamError, status) {
+            warn!(target: TARGET, method = &*self.method, reason = ?status.reason(), ?error, suppressed, "a response stream failed");
+        }
+    }
+
+    /// Logs a call that has timed out, or that its client has cancelled after a long wait.
+    #[cold]
+    pub(super) fn handle_unanswered(&self, outcome: Outcome, context: &Context, elapsed: Duration) {
+        let slowest = context.nested_time().slowest().filter(|(_, time)| *time > elapsed / 2);
+        let nested = slowest.map(|(method, _)| MethodId::from_name(method));
+
+        let mut error = format!("no response after {elapsed:.1?}");
+        if let Some((method, time)) = slowest {
+            let _ = write!(error, ", of which the handler waited {time:.1?} for {method}");
+        }
+
+        if let Some(suppressed) = self.add(Kind { nested, ..Kind::new(outcome) }, "", &error) {
+            let event = if outcome == Outcome::Failed(Code::Cancelled) {
+                "a slow call was cancelled"
+            } else {
+                "a call timed out"
+            };
+            warn!(target: TARGET, method = &*self.method, ?error, suppressed, "{event}");
+        }
+    }
+
+    /// Returns the text of a status, and the result of [`ErrorKinds::add`].
+    fn add_status(&self, outcome: Outcome, status: &Status) -> Option<(String, u64)> {
+        let error = status.error_text();
+        let suppressed =
+            self.add(Kind { reason: Some(status.reason()), ..Kind::new(outcome) }, &error, &error)?;
+        Some((error, suppressed))
+    }
+
+    /// `compared` is the part of `text` that distinguishes two errors of a kind.
+    fn add(&self, kind: Kind, compared: &str, text: &str) -> Option<u64> {
+        // Clients try unknown methods during each deployment, and log a call that no worker accepts.
+        if is_protocol_method(&self.method) || *self.method == *OTHER_METHOD {
+            return None;
+        }
+
+        let wording = Wording::of(compared);
+        self.kinds.lock().add(Instant::now().into_std(), kind, wording, text)
+    }
+}
+
+impl Default for MethodErrors {
+    /// For the calls to unknown methods.
+    fn default() -> Self {
+        Self::new(MethodName::Static(OTHER_METHOD))
+    }
+}
+
+/// Returns whether the errors of a method are part of a protocol, such as the refusal of a node that is leaving.
+fn is_protocol_method(method: &str) -> bool {
+    is_own_method(method) || [Schema::METHOD, "RegistryFeed/follow"].contains(&method)
 }
 
 /// Keeps the source of a failed attempt for the current handler. Outside of a handler, the chain of calls ends, and it is logged.
 #[cold]
 pub(crate) fn handle_received(method: MethodId, source: &str) {
-    let source = truncate_text(source, TEXT_BYTES_MAX);
+    let source = truncate_text(source, SOURCE_BYTES_MAX);
 
     if let Some(context) = Context::current() {
         context.response_extras().attempt_source = Some((method, source.into()));
@@ -58,13 +185,33 @@ pub(crate) fn handle_received(method: MethodId, source: &str) {
     }
 }
 
-/// Records that a call of the current handler has failed, after all its attempts.
+/// Records that a call of this process has failed, after all its attempts. Without a status, its server has logged the error.
 #[cold]
-pub(super) fn handle_nested_failure(id: Option<MethodId>, method: &str) {
+pub(super) fn handle_sent_call(id: Option<MethodId>, method: &str, status: Option<&Status>) {
     if let Some(context) = Context::current() {
         let mut extras = context.response_extras();
         let received = extras.attempt_source.take_if(|(called, _)| Some(*called) == id);
         extras.nested_source =
             Some(received.map_or_else(|| format!("a call to {method}").into(), |(_, source)| source));
+    }
+
+    // The program can discard or replace the error, and no server may have seen the call.
+    if let Some(status) = status {
+        log_at_client("an outgoing call failed", method, status);
+    }
+}
+
+#[cold]
+pub(super) fn handle_received_stream(method: &str, status: &Status) {
+    log_at_client("a received stream failed", method, status);
+}
+
+fn log_at_client(event: &'static str, method: &str, status: &Status) {
+    let reason = status.reason();
+
+    if !is_protocol_method(method)
+        && let Some(suppressed) = warning_due(event, &format!("{method} {reason:?}"))
+    {
+        warn!(target: TARGET, method, code = status.code().name(), error = ?status.error_text(), suppressed, "{event}");
     }
 }

@@ -17,7 +17,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A call with a response stream is measured until its method has returned the stream.
+//! A call with a response stream is measured until its method has returned the stream. If the stream fails later, the call counts a
+//! second time, as `STREAM_ERROR`.
 
 // The durations do not use the crate `metrics`. Its exporter stores each sample, which is slow for calls of a
 // few microseconds, and the live page of `rpcnet-http` could not read the histograms of another recorder.
@@ -29,12 +30,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
-use super::{errors, is_intermediate};
+pub use super::call_end::CallTimer;
 use crate::{
-    base::{Code, MethodId, Reason, ResponseKind, Status, shard},
-    call::{Context, MethodName, Request, Response},
+    base::{Code, MethodId, ResponseKind, Status, shard},
+    call::{MethodName, Response},
     codec::{Codec, FallbackReason},
     descriptor::MethodLayout,
 };
@@ -48,13 +48,13 @@ pub const BUCKET_BOUNDS_MICROS: [u64; 18] = [
 /// The name under which calls to unknown methods are counted, as in OpenTelemetry's conventions.
 pub const OTHER_METHOD: &str = "_OTHER";
 
+/// The outcome of a response stream that has failed. Its call has already counted as `OK`.
+#[doc(hidden)]
+pub const STREAM_ERROR: &str = "STREAM_ERROR";
+
 /// The limit of histograms per shard. Above it, new untyped methods count as [`OTHER_METHOD`], because their names can come from
 /// the clients of a gateway.
 const HISTOGRAMS_MAX: usize = 1_024;
-
-/// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
-/// later by the delay of the request.
-const TIMED_OUT_SHARE: f64 = 0.9;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static SHARDS: [Shard; shard::COUNT] = [const { Shard(Mutex::new(BTreeMap::new())) }; shard::COUNT];
@@ -193,94 +193,11 @@ impl CallDurations {
     }
 }
 
-/// Measures one call, for implementations of [`CallInvoker`](crate::CallInvoker). Dropping it counts the call as cancelled, or
-/// as timed out if it has used up the time of its handler.
-#[derive(Debug)]
-#[must_use]
-pub struct CallTimer(Option<RunningCall>);
-
-#[derive(Debug)]
-struct RunningCall {
-    /// Has the outcome of a cancelled call.
-    key: Key,
-    name: MethodName,
-    started_at: Instant,
-    /// The deadline of the handler that serves or makes the call.
-    deadline: Option<std::time::Instant>,
-}
-
-impl RunningCall {
-    #[inline]
-    fn timeout(&self) -> Option<Duration> {
-        Some(self.deadline? - self.started_at.into_std())
-    }
-}
-
-impl CallTimer {
-    /// Starts to measure a call at the client. Clears [`Request::measure`], so that its attempts do not count as further calls.
-    #[inline]
-    pub fn start(request: &mut Request, now: Instant) -> Self {
-        let is_measured = std::mem::take(&mut request.measure) && is_enabled();
-        Self(is_measured.then(|| {
-            let (handler, deadline) = Context::current_call().unzip();
-            let key = Key { handler, ..Key::new(Side::Client, request.method) };
-            RunningCall { key, name: request.name.clone(), started_at: now, deadline: deadline.flatten() }
-        }))
-    }
-
-    /// Starts to measure a call at the server. `name` is only called if metrics are enabled.
-    pub(crate) fn start_at_server(
-        method: MethodId,
-        name: impl FnOnce() -> MethodName,
-        started_at: Instant,
-        deadline: Option<std::time::Instant>,
-    ) -> Self {
-        let key = Key::new(Side::Server, method);
-        Self(is_enabled().then(|| RunningCall { key, name: name(), started_at, deadline }))
-    }
-
-    #[inline]
-    pub(crate) fn finish_at_server(&mut self, context: &Context, result: Result<&Response, &Status>) {
-        if let Some(call) = &mut self.0 {
-            call.key.is_replayed = context.request_id().is_some() && context.response_extras().is_replayed;
-        }
-        self.finish(result);
-    }
-
-    /// Records the duration of the call.
-    #[inline]
-    pub fn finish(&mut self, result: Result<&Response, &Status>) {
-        if result.is_err_and(is_intermediate) {
-            self.0 = None;
-        }
-
-        let Some(call) = self.0.take() else { return };
-        let (mut key, elapsed) = (call.key, call.started_at.elapsed());
-
-        // A handler that blocks its thread returns although its client has given up.
-        let is_late = key.side == Side::Server
-            && result.is_ok()
-            && call.timeout().is_some_and(|timeout| elapsed >= timeout);
-        key.outcome = if is_late { Outcome::Failed(Code::DeadlineExceeded) } else { Outcome::of(result) };
-        key.method.take_if(|_| result.is_err_and(|status| status.reason() == Reason::UnknownMethod));
-        shard::of_thread(&SHARDS).record(key, &call.name, elapsed);
-
-        if key.handler.is_some() && key.outcome != Outcome::Ok {
-            errors::handle_nested_failure(key.method, &call.name);
-        }
-    }
-}
-
-impl Drop for CallTimer {
-    #[inline]
-    fn drop(&mut self) {
-        let Some(call) = &mut self.0 else { return };
-        let elapsed = call.started_at.elapsed();
-
-        if call.timeout().is_some_and(|timeout| elapsed >= timeout.mul_f64(TIMED_OUT_SHARE)) {
-            call.key.outcome = Outcome::Failed(Code::DeadlineExceeded);
-        }
-        shard::of_thread(&SHARDS).record(call.key, &call.name, elapsed);
+/// Adds a call to its histogram. `duration` is only called if metrics are enabled.
+#[inline]
+pub(super) fn record(key: Key, name: &MethodName, duration: impl FnOnce() -> Duration) {
+    if is_enabled() {
+        shard::of_thread(&SHARDS).record(key, name, duration());
     }
 }
 
@@ -288,6 +205,7 @@ impl Drop for CallTimer {
 pub(super) enum Outcome {
     Ok,
     AppError,
+    StreamError,
     Failed(Code),
 }
 
@@ -305,25 +223,26 @@ impl Outcome {
         match self {
             Self::Ok => "OK",
             Self::AppError => "APP_ERROR",
+            Self::StreamError => STREAM_ERROR,
             Self::Failed(code) => code.name(),
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+pub(super) struct Key {
     /// `None` for [`OTHER_METHOD`].
-    method: Option<MethodId>,
-    side: Side,
-    outcome: Outcome,
+    pub(super) method: Option<MethodId>,
+    pub(super) side: Side,
+    pub(super) outcome: Outcome,
     /// The method whose handler has made the call.
-    handler: Option<MethodId>,
-    is_replayed: bool,
+    pub(super) handler: Option<MethodId>,
+    pub(super) is_replayed: bool,
 }
 
 impl Key {
     #[inline]
-    fn new(side: Side, method: MethodId) -> Self {
+    pub(super) fn new(side: Side, method: MethodId) -> Self {
         Self {
             method: Some(method),
             side,

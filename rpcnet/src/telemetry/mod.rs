@@ -1,12 +1,19 @@
 //! Records the tracing span, the duration and the error of each call, for clients and servers.
 
+pub(crate) mod call_end;
+mod error_kinds;
 pub(crate) mod errors;
 pub mod metrics;
 pub(crate) mod span;
 
-use crate::base::{FULL, HandoverNote, Status};
+use crate::base::{FULL, HandoverNote, Reason, Status};
 
 /// Returns whether a status is only a step in the handover of a request id or in the search for a free worker. Its call goes on.
 fn is_intermediate(status: &Status) -> bool {
     HandoverNote::of(status).is_some() || status.reason() == FULL
+}
+
+/// Returns whether the error of a stream is a fault. A draining server ends streams so that they continue on another one.
+fn is_stream_failure(status: &Status) -> bool {
+    status.reason() != Reason::Draining
 }

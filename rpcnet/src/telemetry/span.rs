@@ -174,8 +174,8 @@ impl CallSpan {
         }
         let (executed, error) = match result {
             Ok(Response { kind: ResponseKind::Ok, .. }) => (Executed::Yes, None),
-            Ok(_) => (Executed::Yes, Some("the method returned an error")),
-            Err(status) => (status.executed(), (!is_intermediate(status)).then(|| status.message())),
+            Ok(_) => (Executed::Yes, Some("the method returned an error".to_owned())),
+            Err(status) => (status.executed(), (!is_intermediate(status)).then(|| status.error_text())),
         };
 
         let exists = match result {
@@ -183,7 +183,23 @@ impl CallSpan {
             _ => (executed == Executed::Yes).then_some(true),
         };
         self.record_untyped_method(exists);
-        self.record_status(Outcome::of(result).name(), executed, error);
+        self.record_status(Outcome::of(result).name(), executed, error.as_deref());
+    }
+
+    /// Records a later failure of the response stream in a child span. This span cannot wait for it, because a stream can be endless.
+    #[cfg(feature = "tower")]
+    pub(crate) fn watch_stream(&self, method: &MethodName, result: &mut Result<Response, Status>) {
+        let Some(response) = result.as_mut().ok().filter(|_| self.is_enabled()) else { return };
+        let Some(items) = response.items.take() else { return };
+
+        let method = method.clone();
+        let parent = self.trace().map(|context| TraceParent { context, state: None });
+        response.items = Some(items.on_abort(move |status| {
+            if let Some(status) = status.filter(|status| super::is_stream_failure(status)) {
+                let mut span = Self::new("internal", &method, Some(&method), None, || parent);
+                span.record_status(Outcome::StreamError.name(), Executed::Yes, Some(&status.error_text()));
+            }
+        }));
     }
 
     /// Records the method of an untyped call. `exists` is `None` if the result does not show it.

@@ -87,8 +87,13 @@ impl ServerMemory {
         self.used.load(Relaxed)
     }
 
-    pub(super) fn max(&self) -> usize {
+    pub(crate) fn max(&self) -> usize {
         self.max
+    }
+
+    /// Returns whether large calls have at most an eighth of the memory left. Their rejections keep the use below their limit.
+    pub(crate) fn is_almost_full(&self) -> bool {
+        self.used() > self.max / 8 * (LARGE_CALLS_EIGHTHS - 1)
     }
 }
 
@@ -108,7 +113,13 @@ impl ConnectionMemory {
     pub(crate) fn new(server: &Arc<ServerMemory>, limits: &Limits) -> Self {
         let budget = |max, server_eighths: usize| {
             let (server, server_max) = (Arc::clone(server), server.max / 8 * server_eighths);
-            Arc::new(MemoryBudget { used: AtomicUsize::new(0), max, server, server_max })
+            Arc::new(MemoryBudget {
+                used: AtomicUsize::new(0),
+                decoded: AtomicUsize::new(0),
+                max,
+                server,
+                server_max,
+            })
         };
         let windows = (limits.streams_max as usize).saturating_mul(limits.stream_window as usize);
         let growth = if limits.has_growing_windows() { limits.window_growth_max() } else { 0 };
@@ -149,6 +160,13 @@ impl ConnectionMemory {
         memory.grow(size)?;
         memory.grow_overhead(head.metadata.as_ref().map_or(0, |metadata| metadata.iter().count()))?;
         Ok(memory)
+    }
+
+    /// Returns the bytes of this connection that count towards the server.
+    pub(super) fn used(&self) -> usize {
+        let items = Some(&self.items).filter(|items| !Arc::ptr_eq(items, &self.large_calls));
+        let budgets = [&self.large_calls, &self.small_calls].into_iter().chain(items);
+        budgets.map(|budget| budget.used.load(Relaxed) + budget.decoded.load(Relaxed)).sum()
     }
 
     /// Frees the budgets of streams if no stream uses them.
@@ -235,6 +253,8 @@ impl Drop for AttachmentPermit {
 #[derive(Debug)]
 pub(super) struct MemoryBudget {
     used: AtomicUsize,
+    /// The decoded bytes of the reservations, which do not count towards `max`.
+    decoded: AtomicUsize,
     max: usize,
     server: Arc<ServerMemory>,
     /// The use of the server's memory above which this budget grants nothing.
@@ -293,6 +313,7 @@ impl Reservation {
         // A rejected amount can be large. If it counted even for a moment, other calls would be rejected too.
         let add = |used| (used <= own || used + bytes <= max).then_some(used + bytes);
         server.used.fetch_update(Relaxed, Relaxed, add).map_err(|used| server.reject(used))?;
+        budget.decoded.fetch_add(bytes, Relaxed);
         self.decoded_bytes += bytes;
         Ok(())
     }
@@ -324,6 +345,7 @@ impl Drop for Reservation {
         if self.decoded_bytes > 0
             && let Some(budget) = &self.budget
         {
+            budget.decoded.fetch_sub(self.decoded_bytes, Relaxed);
             budget.server.used.fetch_sub(self.decoded_bytes, Relaxed);
         }
     }

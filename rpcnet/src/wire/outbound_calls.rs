@@ -278,7 +278,7 @@ impl OutboundCalls {
             None if last => Ok(FrameOutcome::StreamReadable(id)),
             None => Ok(FrameOutcome::Incomplete),
             Some(status) => {
-                trace!(stream = ?id, status = %Printable(&status), "inbound stream aborted");
+                trace!(stream = ?id, status = %Printable(status.error_text()), "inbound stream aborted");
                 streams.receiving.end(Err(status));
                 self.mark_done(id);
                 Ok(FrameOutcome::StreamAborted(id))

@@ -46,7 +46,7 @@ pub(super) fn record_failure(
     failure: &Failure,
 ) {
     let status = &failure.status;
-    tracing::debug!(call = %Printable(&call.request.name), worker = %attempt.endpoint, status = %Printable(status), "attempt failed");
+    tracing::debug!(call = %Printable(&call.request.name), worker = %attempt.endpoint, status = %Printable(status.error_text()), "attempt failed");
     metrics::record_attempt_failure(status);
 
     let verdict = Verdict::of_failure(failure);

@@ -76,8 +76,9 @@ fn no_workers_message(call: &Call<'_>, waited: Duration, snapshot: &Snapshot) ->
     let draining = snapshot.workers.iter().filter(|worker| worker.is_draining()).count() - starting;
     let note = |count, state| if count > 0 { format!(" ({count} {state})") } else { String::new() };
     let states = note(starting, "starting") + &note(draining, "draining");
+    let cause = snapshot.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
     format!(
-        "{}: {problem}, after waiting for {}; nodes known to the registry: {}, workers: {}{states}{mismatch}",
+        "{}: {problem}, after waiting for {}; nodes known to the registry: {}, workers: {}{states}{mismatch}{cause}",
         call.request.name,
         describe_wait(call, waited),
         snapshot.nodes.len(),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rpcnet::{
-    Address, Executed, Reason, Status,
+    Address, Reason, Status,
     private::{Sentence, text::split_list},
     transport::{Tcp, Transport},
 };
@@ -13,6 +13,7 @@ use super::{
     super::WorkerRegistry,
     access::{FeedAccess, SNAPSHOT_TIMEOUT, feed_error},
     client::{FeedEnds, RemoteSource},
+    outage::{advice_for_rejection, connect_error},
 };
 use crate::{agent::resolver::SystemResolver, balance::Balancer};
 
@@ -157,46 +158,6 @@ impl RemoteRegistryBuilder {
         let source = RemoteSource::start(self.addresses, self.follows_workers, self.access, feed_ends);
         WorkerRegistry::from_source(source, transport, self.balancer)
     }
-}
-
-/// Returns the fix for an error that a retry would get again.
-fn advice_for_rejection(error: &Status) -> Option<&'static str> {
-    match error.reason() {
-        Reason::UnknownMethod => Some(
-            "It serves no list of workers: it runs RpcNet 0.2.1 or earlier, has no gossip, is no `App`, or is a gossip port. Use \
-             the RPC address of an upgraded worker, or join the cluster. For workers without gossip, set RPCNET_WORKERS instead",
-        ),
-        Reason::PermissionDenied | Reason::Unauthenticated => {
-            Some("An `App` shows its list to the callers that may call `rpcnet/feed`")
-        }
-        _ if Sentence::OtherCluster.is_in(error) => {
-            Some("Correct the address, or the name of the cluster: for an `App`, RPCNET_CLUSTER")
-        }
-        _ => None,
-    }
-}
-
-/// Returns the fix for an error that can end by itself.
-fn advice_for_failure(error: &Status) -> &'static str {
-    if Sentence::Starting.is_in(error) {
-        "Its log shows what it waits for. To start without a worker, use `connect_lazy` of an `App`, or `build` of a registry"
-    } else if Sentence::NotJoined.is_in(error) {
-        "The worker runs, but has reached none of its own seeds. Start one of them, or use the address of another worker"
-    } else if Sentence::NotThisProtocol.is_in(error) {
-        "If the worker uses TLS, the caller needs a security file too. It must be the RPC address of a running worker"
-    } else {
-        "It must be the RPC address of a running worker"
-    }
-}
-
-fn connect_error(errors: &BTreeMap<String, Status>) -> Status {
-    let describe = |(address, error): (&String, &Status)| {
-        let advice = advice_for_rejection(error).unwrap_or_else(|| advice_for_failure(error));
-        format!("cannot get the list of workers from {address}: {}. {advice}", error.message())
-    };
-
-    let reason = errors.values().next().map_or(Reason::ConnectFailed, Status::reason);
-    Status::new(reason, Executed::No, Vec::from_iter(errors.iter().map(describe)).join("\n"))
 }
 
 /// Returns the addresses in an item that was converted from the text of a list.

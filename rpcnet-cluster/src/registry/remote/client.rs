@@ -22,6 +22,7 @@ use super::{
     },
     access::{Candidate, FeedAccess, SNAPSHOT_TIMEOUT, decode_item, feed_error},
     delta_applier::DeltaApplier,
+    outage::{Outage, describe_start},
 };
 use crate::base::{Backoff, ClusterEvent, Interface, Node, NodeId};
 use crate::membership::is_loopback;
@@ -69,7 +70,8 @@ impl RemoteSource {
         feed_ends: FeedEnds,
     ) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_BUFFERED_MAX);
-        for event in [SourceEvent::Loading, SourceEvent::Stale(Instant::now())] {
+        let problem = SourceEvent::Problem(Some(describe_start(&addresses)));
+        for event in [SourceEvent::Loading, SourceEvent::Stale(Instant::now()), problem] {
             sender.try_send(event).expect("the channel is new");
         }
 
@@ -81,6 +83,7 @@ impl RemoteSource {
             workers_per_round: if follows_workers { WORKERS_PER_ROUND } else { 0 },
             failed_workers: VecDeque::new(),
             feed_ends,
+            outage: Outage::new(),
             applier: DeltaApplier::default(),
             events: sender,
             is_fresh: false,
@@ -123,6 +126,7 @@ struct Follower {
     /// The workers that have failed last. They may be running: a node that is cut off reports all others as failed.
     failed_workers: VecDeque<Node>,
     feed_ends: FeedEnds,
+    outage: Outage,
     applier: DeltaApplier,
     events: mpsc::Sender<SourceEvent>,
     /// Whether the sent events have marked the list as up to date.
@@ -163,7 +167,7 @@ impl Follower {
             let started_at = Instant::now();
             let Err(reason) = self.follow_node(&node).await;
             let Candidate { address, worker } = node;
-            tracing::info!(%address, %reason, "registry feed ended, trying the next node");
+            tracing::debug!(%address, %reason, "registry feed ended, trying the next node");
 
             // A connection uses the first address of a name, whose node can be starting, or run a release without a feed.
             if !self.is_fresh
@@ -184,6 +188,11 @@ impl Follower {
             if std::mem::take(&mut self.is_fresh) {
                 // If the registry was dropped, `run` ends this loop.
                 let _ = self.send(SourceEvent::Stale(Instant::now())).await;
+            }
+            if addresses.contains(&address)
+                && let Some(problem) = self.outage.handle_failure(&address, &reason)
+            {
+                let _ = self.send(SourceEvent::Problem(Some(problem))).await;
             }
             drop(self.feed_ends.try_send((address, reason)));
 
@@ -249,7 +258,9 @@ impl Follower {
         events.extend(self.update_forwarded(&channel).await);
         self.publish(events).await?;
         self.send(SourceEvent::Relay(self.forwarded.map(|(id, _)| id))).await?;
+        self.send(SourceEvent::Problem(None)).await?;
         self.send(SourceEvent::Complete).await?;
+        self.outage.handle_list(&node.address);
         self.is_fresh = true;
         self.search.schedule(0);
 

@@ -110,7 +110,7 @@ impl FeedState {
                 SourceEvent::Cluster(event) => self.apply(event, &mut changed_nodes),
                 SourceEvent::Loading | SourceEvent::Stale(_) => self.is_loading = true,
                 SourceEvent::Complete => self.is_loading = false,
-                SourceEvent::Relay(_) | SourceEvent::Refreshed(_) => {}
+                SourceEvent::Problem(_) | SourceEvent::Relay(_) | SourceEvent::Refreshed(_) => {}
             }
         }
 

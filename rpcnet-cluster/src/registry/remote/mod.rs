@@ -16,6 +16,7 @@ mod feed;
 #[cfg(test)]
 mod format_tests;
 mod forwarded;
+mod outage;
 mod protocol;
 mod service;
 #[cfg(all(test, feature = "testkit"))]

@@ -34,6 +34,8 @@ pub(super) struct StaticSource {
     pending_lookups: JoinSet<ResolveResult>,
     /// Whether the returned events have marked the list as loading.
     is_loading: bool,
+    /// The problem that the returned events have reported.
+    problem: Option<String>,
     refresh_requests: RefreshRequests,
     received_requests: mpsc::Receiver<oneshot::Sender<()>>,
     /// The requests that wait for the running lookups.
@@ -56,6 +58,7 @@ impl StaticSource {
             resolver,
             pending_lookups: JoinSet::new(),
             is_loading: false,
+            problem: None,
             refresh_requests,
             received_requests,
             waiting_requests: Vec::new(),
@@ -87,6 +90,10 @@ impl EventSource for StaticSource {
                 self.pending_lookups.spawn(lookup(Arc::clone(&self.resolver), name));
             }
 
+            if self.problem != self.seeds.lookup_error() {
+                self.problem = self.seeds.lookup_error();
+                return Some(SourceEvent::Problem(self.problem.as_deref().map(Arc::from)));
+            }
             if self.is_loading != self.seeds.expects_new_addrs() {
                 self.is_loading = !self.is_loading;
                 return Some(if self.is_loading { SourceEvent::Loading } else { SourceEvent::Complete });

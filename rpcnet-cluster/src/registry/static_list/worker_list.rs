@@ -29,11 +29,13 @@ impl WorkerList {
     /// replace workers.
     pub(super) fn handle_list(&mut self, mut nodes: Vec<Node>) {
         if nodes.len() > WORKERS_MAX {
-            tracing::warn!(
-                found = nodes.len(),
-                WORKERS_MAX,
-                "static list has too many workers, ignoring the rest"
-            );
+            if rpcnet::private::warning_due("too many workers", "").is_some() {
+                tracing::warn!(
+                    found = nodes.len(),
+                    WORKERS_MAX,
+                    "static list has too many workers, ignoring the rest"
+                );
+            }
             nodes.sort_by_key(|node| !self.listed.contains_key(&node.addr));
             nodes.truncate(WORKERS_MAX);
         }

@@ -2,6 +2,7 @@
 
 mod connection;
 mod server;
+pub(super) mod states;
 
 use std::collections::BTreeMap;
 

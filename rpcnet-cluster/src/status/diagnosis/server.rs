@@ -2,16 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use rpcnet::{Identity, metrics::OTHER_METHOD, private::LIMITS_VARIABLE, transport::IdentityPattern};
+use rpcnet::{
+    Identity,
+    metrics::OTHER_METHOD,
+    private::{LIMITS_VARIABLE, STREAM_ERROR},
+    transport::IdentityPattern,
+};
 
-use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names};
-use crate::status::FullStore;
+use super::{
+    CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names,
+    states::{certificate_problem, full_limit},
+};
+use crate::status::{FullStore, LostQuorum};
 
 /// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
 const APP_ERROR_SHARE_MAX: f64 = 0.5;
-
-/// The remaining validity below which a certificate is a problem. A week leaves time to renew it by hand.
-const CERTIFICATE_SECONDS_MIN: i64 = 7 * 86_400;
 
 /// The number of waiting calls from which a queue is long, if that is also twice the limit. Shorter queues are normal at a high load.
 const QUEUED_CALLS_MIN: usize = 8;
@@ -53,6 +58,8 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
             problems.extend(server.queues.keys().filter_map(|method| long_queue(method, server)));
         }
         problems.extend(access_problems(server, evidence));
+        problems.extend(server.full_limits.iter().map(full_limit));
+        problems.extend(server.lost_quorum.map(LostQuorum::problem));
         problems.extend(store_problem(server));
         problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
         problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
@@ -89,8 +96,9 @@ pub(in crate::status) fn store_problem(server: &ServerStatus) -> Option<Problem>
 
     let FullStore { setting, fill, oldest_response_seconds, window_seconds } = server.full_store.as_ref()?;
     let text = format!(
-        "has filled {:.0} % of `{setting}` with the keyed calls of {oldest_response_seconds} s, and its window is {window_seconds} s",
-        fill.min(1.0) * 100.0
+        "has filled {:.0} % of `{setting}` with the keyed calls of {} s, and its window is {window_seconds} s",
+        fill.min(1.0) * 100.0,
+        oldest_response_seconds.max(&1)
     );
     Some(Problem::warning("full_store", text, FULL_STORE_FIX))
 }
@@ -217,7 +225,37 @@ pub(in crate::status) fn failing_method(
         return Some(Problem::error("failing_calls", text, overload_fix(method, limit, server?)));
     }
 
-    let fix = match outcome {
+    let text = format!("fails {:.0} % of the calls to {method}, mostly with {outcome}", share * 100.0);
+    if let Some(quorum) =
+        server.and_then(|server| server.lost_quorum).filter(|_| outcome == "FAILED_PRECONDITION")
+    {
+        let cause = quorum.problem();
+        return Some(Problem::error("failing_calls", format!("{text}, and {}", cause.text), cause.fix));
+    }
+
+    let errors = server.and_then(|server| error_texts(method, outcome, server));
+    let fix = advice(outcome, server, errors.is_some());
+    let text = errors.into_iter().fold(text, |text, errors| format!("{text}: {errors}"));
+
+    let may_be_normal = outcome == "CANCELLED"
+        || ["APP_ERROR", STREAM_ERROR].contains(&outcome) && share <= APP_ERROR_SHARE_MAX;
+    Some(if may_be_normal {
+        Problem::warning("failing_calls", text, fix)
+    } else {
+        Problem::error("failing_calls", text, fix)
+    })
+}
+
+/// Lists the last errors of a method with this outcome. They are sorted, so that their order is equal in each update.
+fn error_texts(method: &str, outcome: &str, server: &ServerStatus) -> Option<String> {
+    let errors = server.errors.as_ref()?.get(method)?.iter().filter(|error| error.code == outcome);
+    let texts = BTreeSet::from_iter(errors.map(|error| error.text.as_str()));
+
+    (!texts.is_empty()).then(|| Vec::from_iter(texts).join(" | "))
+}
+
+fn advice(outcome: &str, server: Option<&ServerStatus>, shows_errors: bool) -> &'static str {
+    match outcome {
         "UNAVAILABLE" if server.is_some_and(|server| server.is_store_failing) => {
             "repair its store of keyed calls; its log has the error"
         }
@@ -237,32 +275,12 @@ pub(in crate::status) fn failing_method(
             "find out what its handler waits for, or raise the timeout; if the workers overload a shared database, set \
              `RPCNET_METHOD_LIMITS` or `slots` for them"
         }
-        "INVALID_ARGUMENT" | "FAILED_PRECONDITION" => {
-            "compare the versions of the service with `rpcnet services`"
-        }
+        "INVALID_ARGUMENT" => "compare the versions of the service with `rpcnet services`",
         "INTERNAL" => "look for a panic in its log",
+        _ if shows_errors => "remove the cause of this error; its log also has the rarer ones",
+        _ if server.is_some_and(|server| server.errors.is_none()) => {
+            "read the error in its log; from release 0.2.4, it also appears here if `allow(\"rpcnet/*\", …)` lists the reader"
+        }
         _ => "read the error in its log, or with `rpcnet call --worker`",
-    };
-    let text = format!("fails {:.0} % of the calls to {method}, mostly with {outcome}", share * 100.0);
-
-    let may_be_normal = outcome == "CANCELLED" || outcome == "APP_ERROR" && share <= APP_ERROR_SHARE_MAX;
-    Some(if may_be_normal {
-        Problem::warning("failing_calls", text, fix)
-    } else {
-        Problem::error("failing_calls", text, fix)
-    })
-}
-
-fn certificate_problem(seconds_left: i64) -> Option<Problem> {
-    let fix = "replace the files of the certificate; the process reloads them without a restart";
-    let expires_in = |time| {
-        Problem::warning("certificate_expiry", format!("has a certificate that expires in {time}"), fix)
-    };
-
-    match seconds_left {
-        ..0 => Some(Problem::error("certificate_expiry", "has an expired certificate", fix)),
-        0..7_200 => Some(expires_in(format!("{} min", seconds_left / 60))),
-        7_200..CERTIFICATE_SECONDS_MIN => Some(expires_in(format!("{} h", seconds_left / 3_600))),
-        _ => None,
     }
 }

@@ -71,7 +71,7 @@ impl CallInvoker for Channel {
         self.send(request, AttemptTerms::default(), |outcome, call, mut timer, origin| {
             let mut result = outcome.map(|reply| reply.response).or_else(Failure::into_result);
             SentCall::of(call.request).settle(&*call.channel.inner.request_ids, &mut result);
-            timer.finish(result.as_ref());
+            timer.finish_and_watch(&mut result);
             origin.explain_result(result)
         })
     }
@@ -214,7 +214,7 @@ impl ChannelCall<'_> {
         self.retry_count += 1;
         self.first_failure.get_or_insert_with(|| status.clone());
 
-        trace!(address = %self.channel.address(), method = %Printable(&self.request.name), status = %Printable(&status), "retrying a call that did not run");
+        trace!(address = %self.channel.address(), method = %Printable(&self.request.name), status = %Printable(status.error_text()), "retrying a call that did not run");
         true
     }
 

@@ -203,7 +203,7 @@ impl ResumingStream {
             Event::Called(..) if self.open.is_some() => self.stay(),
 
             Event::Called(Ok(error), _) => {
-                let text = error.to_app_error(self.request.layout);
+                let text = error.print_error(self.request.layout).text;
                 return Err(self.abort(format_args!("the method returned an error: {text}")));
             }
             Event::Called(Err(status), _) => {
@@ -286,7 +286,7 @@ impl ResumingStream {
                 .caused_by(status));
         }
 
-        debug!(method = %Printable(&self.request.name), status = %Printable(&status), "resuming a stream");
+        debug!(method = %Printable(&self.request.name), status = %Printable(status.error_text()), "resuming a stream");
         self.interruption = Some(status);
         Ok(())
     }

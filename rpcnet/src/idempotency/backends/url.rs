@@ -15,6 +15,8 @@ pub struct StoreUrl<'a> {
     base: &'a str,
     /// The encoded parameters that were not taken.
     parameters: Vec<&'a str>,
+    /// All parameters.
+    query: &'a str,
     fragment: &'a str,
     known_names: Vec<&'static str>,
 }
@@ -27,7 +29,7 @@ impl<'a> StoreUrl<'a> {
         let (query, fragment) = query.split_at(query.find('#').unwrap_or(query.len()));
 
         let parameters = query.split('&').filter(|parameter| !parameter.is_empty()).collect();
-        Self { base, parameters, fragment, known_names: Vec::new() }
+        Self { base, parameters, query, fragment, known_names: Vec::new() }
     }
 
     /// Returns the part before the parameters.
@@ -96,31 +98,50 @@ impl<'a> StoreUrl<'a> {
         format!("{base}{separator}{}{}", self.parameters.join("&"), self.fragment)
     }
 
+    /// Returns the decoded name and the encoded text of each parameter that was not taken.
+    pub fn parameters(&self) -> impl Iterator<Item = (String, &'a str)> {
+        self.parameters
+            .iter()
+            .filter_map(|text| Some((form_urlencoded::parse(text.as_bytes()).next()?.0.into_owned(), *text)))
+    }
+
     /// Logs each remaining parameter that the driver does not read. Call it only for a valid URL: in another one, a name can be
     /// a part of the password.
     pub fn warn_about_unknown_parameters(&self, is_read_by_driver: impl Fn(&str) -> bool) {
         // Only known names are logged, because text without `=` can be a part of the password.
         let malformed = Vec::from_iter(self.parameters.iter().filter(|parameter| !parameter.contains('=')));
-        let misplaced = self.known_names.iter().find(|name| {
-            malformed.iter().any(|text| text.starts_with(**name))
-                || [self.base, self.fragment].iter().any(|text| text.contains(&format!("{name}=")))
-        });
-        if misplaced.is_some() || !malformed.is_empty() {
-            warn(
-                misplaced.unwrap_or(&"unknown"),
-                "is ignored: write the parameters as `?name=value&name=value`",
-            );
+        let is_known = |name: &&str| self.known_names.contains(name) || is_read_by_driver(name);
+
+        let mut misplaced = Vec::from_iter(self.misplaced_names().filter(is_known));
+        misplaced.extend(
+            self.known_names.iter().filter(|name| malformed.iter().any(|text| text.starts_with(**name))),
+        );
+        misplaced.extend((misplaced.is_empty() && !malformed.is_empty()).then_some("unknown"));
+        for name in misplaced {
+            warn(name, "is ignored: write the parameters as `?name=value&name=value`");
         }
 
+        // A `?` in the password moves its rest, and the `@` after it, into the parameters.
+        let may_be_password = [self.query, self.fragment].iter().any(|text| text.contains('@'));
         let names = self.parameters.iter().filter_map(|parameter| Some(parameter.split_once('=')?.0));
 
-        for parameter in names.filter(|name| !is_read_by_driver(name)) {
+        for name in names.filter(|name| !is_read_by_driver(name)) {
+            let parameter = if may_be_password { "unknown" } else { name };
             tracing::warn!(
                 parameter,
                 settings = ?self.known_names,
                 "the URL of the store has an unknown parameter, which is ignored: correct or remove it"
             );
         }
+    }
+
+    /// Returns the words before a `=` that is not that of a parameter, as after a second `?`.
+    fn misplaced_names(&self) -> impl Iterator<Item = &'a str> {
+        let parts = self.query.split('&').chain([self.base, self.fragment]);
+        let pieces = parts.flat_map(|part| part.split(['?', '&', '#', ';', '/', ':']).skip(1));
+        let in_base = self.base.split([' ', ',']).skip(1);
+
+        pieces.chain(in_base).filter_map(|piece| Some(piece.split_once('=')?.0))
     }
 
     fn set<T>(

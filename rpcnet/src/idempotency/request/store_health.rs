@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    base::log_limit::warning_due,
+    base::{lasting::LastingFault, log_limit::warning_due},
     idempotency::{interface::RecordStore, values::StoreError},
 };
 
@@ -43,6 +43,7 @@ pub(crate) struct HealthTracker(Mutex<TrackerState>);
 #[derive(Debug, Default)]
 struct TrackerState {
     failed_check: Option<StoreError>,
+    outage: LastingFault,
     failed_operation: Option<(Instant, StoreError)>,
     failed_operations: u64,
     /// The time at which the running or next check is due.
@@ -116,14 +117,20 @@ impl HealthTracker {
             self.0.lock().stalled_at = Some(Instant::now());
         }
 
-        let previous = std::mem::replace(&mut self.0.lock().failed_check, error.clone());
+        let (now, mut state) = (Instant::now().into_std(), self.0.lock());
+        state.failed_check.clone_from(&error);
+        let due =
+            if error.is_some() { state.outage.handle_failure(now) } else { state.outage.handle_success(now) };
+        drop(state);
 
-        match (previous, error) {
-            (None, Some(error)) => {
-                tracing::warn!(store = store.kind(), %error, "the request store is unhealthy");
+        match (due, error) {
+            (Some(seconds), Some(error)) => {
+                tracing::warn!(store = store.kind(), %error, seconds, "the request store is unhealthy; keyed calls need it, so repair it");
             }
-            (Some(_), None) => tracing::info!(store = store.kind(), "the request store has recovered"),
-            _ => {}
+            (Some(seconds), None) => {
+                tracing::info!(store = store.kind(), seconds, "the request store has recovered");
+            }
+            (None, _) => {}
         }
     }
 }

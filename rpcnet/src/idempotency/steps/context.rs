@@ -5,10 +5,10 @@ use std::{future::poll_fn, pin::pin, time::Duration};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{clock::UnixTime, encoding, journal::CallId, open_step::OpenStep, statuses};
+use super::{clock::UnixTime, journal::CallId, open_step::OpenStep, statuses};
 use crate::{
-    base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status},
-    call::{Context, Failure, Response, nested_time::NestedCall},
+    base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status, error_text},
+    call::{Context, Response, nested_time::NestedCall},
     codec::Codec,
 };
 
@@ -52,7 +52,7 @@ impl Context {
         let step = OpenStep::start(self, name)?;
 
         // Admission control must count the pauses as time in nested calls. It would otherwise lower the limit of the method.
-        let _nested = NestedCall::start();
+        let _nested = NestedCall::start(None);
         let mut pauses = PAUSES.into_iter();
         loop {
             let mut future = pin!(async { call(step.id).await });
@@ -68,7 +68,7 @@ impl Context {
                         .fail(step.index, statuses::step_failed(name, problem), None)
                         .into());
                 }
-                Err(_) if calls.was_rejected => Failure::not_executed_status(),
+                Err(_) if calls.was_rejected => statuses::marked_error(),
                 _ if calls.lacks_keyed_response => statuses::hidden_failure(),
                 response => {
                     let error = response.is_err().then(|| calls.error.unwrap_or_default());
@@ -81,8 +81,7 @@ impl Context {
             // Only the calls of a generated client are known to be safe to repeat.
             let retries = calls.has_call && is_worth_a_retry(&cause) && !self.is_draining();
             let Some(pause) = pauses.next().filter(|_| retries) else {
-                let text =
-                    calls.error.filter(|_| calls.was_rejected).unwrap_or_else(|| cause.message().to_owned());
+                let text = calls.error.filter(|_| calls.was_rejected).unwrap_or_else(|| cause.error_text());
                 let has_gap = step.run().journal.header.gap_since.is_some();
                 step.run().fail(step.index, statuses::step_incomplete(name, &cause, has_gap), Some(text));
                 return Err(cause
@@ -128,7 +127,7 @@ impl Context {
         let unreadable = |error| {
             fail(
                 statuses::step_failed(name, "has a value that does not fit its type in JSON"),
-                format!("{error}"),
+                error_text::of_program(format_args!("cannot decode the response: {error}")),
             )
         };
 
@@ -147,7 +146,7 @@ impl Context {
                     let error =
                         Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());
                     step.run().restart_step(step.index);
-                    return Err(fail(statuses::passing_error(name), encoding::error_text(None, &error)));
+                    return Err(fail(statuses::passing_error(name), error.error_text(None)));
                 }
                 (_, calls) if calls.lacks_keyed_response => {
                     return Err(fail(statuses::passing_error(name), statuses::hidden_failure().to_string()));

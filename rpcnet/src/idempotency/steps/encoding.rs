@@ -88,12 +88,6 @@ pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) ->
     is_readable.then_some(response)
 }
 
-/// Returns the error of a method for the log.
-pub(super) fn error_text(method: Option<&MethodLayout>, error: &Response) -> String {
-    // This runs the `Deserialize` of the user, which must not fail the call.
-    catch_unwind(AssertUnwindSafe(|| error.error_text(method))).unwrap_or_default()
-}
-
 fn to_json(layout: &Layout, response: &Response) -> Option<Bytes> {
     Some(catch_unwind(AssertUnwindSafe(|| layout.write_as_json(&response.payload))).ok()?.ok()?.freeze())
 }

@@ -136,7 +136,7 @@ impl OpenStep {
         calls.was_rejected |= was_rejected;
         calls.lacks_keyed_response &= was_rejected || id.kind != CallKind::Keyed;
         if response.kind != ResponseKind::Ok {
-            calls.error = Some(encoding::error_text(method, &response));
+            calls.error = Some(response.error_text(method));
         }
         Ok(response)
     }

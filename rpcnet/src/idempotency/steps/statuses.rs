@@ -22,6 +22,16 @@ pub(super) fn passing_error(name: &str) -> Status {
     request_incomplete(&format!("step {name:?} has returned an error (see the log of the worker)"))
 }
 
+/// The cause for an error that the method of a step has marked as not executed. Earlier steps of the request can have run.
+pub(super) fn marked_error() -> Status {
+    Status::with_code(
+        Code::Aborted,
+        Reason::Unspecified,
+        Executed::No,
+        "its method has returned a transient error",
+    )
+}
+
 pub(super) fn hidden_failure() -> Status {
     Status::new(
         Reason::Unspecified,
@@ -47,6 +57,7 @@ pub(super) fn step_incomplete(name: &str, cause: &Status, has_gap: bool) -> Stat
             let advice = "if this lasts, check its data, or let its method run again";
             return request_incomplete(&format!("step {name:?} was interrupted ({advice})"));
         }
+        (Reason::Unspecified, Code::Aborted) => return passing_error(name),
         (_, code) => return request_incomplete(&format!("step {name:?} has no response ({code})")),
     };
     step_failed(name, problem)

@@ -7,6 +7,7 @@ mod drain;
 mod load;
 mod permit;
 mod refusal;
+mod resources;
 mod scheduler;
 mod slots;
 mod stream;
@@ -14,7 +15,7 @@ mod stream;
 mod tests;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -34,10 +35,10 @@ use self::{
     scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket},
     stream::SlotStreams,
 };
-pub(crate) use self::{permit::RunPermit, slots::SlotGroup};
+pub(crate) use self::{permit::RunPermit, resources::Resource, slots::SlotGroup};
 use super::{builder::Server, method_limits::LimitKind, router::Router};
 use crate::{
-    base::{ResumeMark, Status, WaitLimit},
+    base::{MethodId, ResumeMark, Status, WaitLimit},
     call::{Context, MethodName},
     wire::ServerMemory,
 };
@@ -64,11 +65,18 @@ pub(crate) struct Admission {
 struct State {
     scheduler: Scheduler,
     events: EventReceiver,
-    waiters: HashMap<Ticket, oneshot::Sender<Result<Run, Refusal>>>,
+    waiters: HashMap<Ticket, (DecisionSender, CallSource)>,
+    /// The last rejection of a call that needs slots, by their name.
+    slots_rejected_at: BTreeMap<Arc<str>, std::time::Instant>,
     /// `None` without a task for the timer. The inner value is the time for which it waits.
     #[expect(clippy::option_option, reason = "the task also exists while no timer is set")]
     timer: Option<Option<std::time::Instant>>,
 }
+
+type DecisionSender = oneshot::Sender<Result<Run, Refusal>>;
+
+/// The number of the connection of a call, and the method in its head.
+type CallSource = (u64, MethodId);
 
 /// The data of a method that calls read without the lock.
 #[derive(Debug)]
@@ -101,8 +109,13 @@ impl Admission {
         };
 
         let (sender, events) = deferred::buffer(running_max);
-        let state =
-            State { scheduler: Scheduler::new(ceilings), events, waiters: HashMap::new(), timer: None };
+        let state = State {
+            scheduler: Scheduler::new(ceilings),
+            events,
+            waiters: HashMap::new(),
+            slots_rejected_at: BTreeMap::new(),
+            timer: None,
+        };
         Arc::new(Self {
             memory,
             connections: AtomicUsize::new(0),
@@ -195,7 +208,7 @@ impl Admission {
         let rejection_time = call.rejection_time(now());
 
         let decision = loop {
-            let mut waiter = self.enqueue(method, call);
+            let mut waiter = self.enqueue(method, call, (context.connection_number(), context.head().method));
             let decision = tokio::select! {
                 biased;
                 status = self.too_late_in_drain(method, context) => return Err(status),
@@ -246,12 +259,12 @@ impl Admission {
         state.scheduler.running + state.scheduler.queued
     }
 
-    fn enqueue(self: &Arc<Self>, method: usize, call: Call) -> Waiter<'_> {
+    fn enqueue(self: &Arc<Self>, method: usize, call: Call, source: CallSource) -> Waiter<'_> {
         let (sender, decision) = oneshot::channel();
         let mut state = self.lock();
 
         let ticket = state.scheduler.enqueue(now(), method, call);
-        state.waiters.insert(ticket, sender);
+        state.waiters.insert(ticket, (sender, source));
         self.flush(&mut state);
 
         if state.scheduler.queued > 0 && state.timer.is_none() {
@@ -269,7 +282,7 @@ impl Admission {
 
         while let Some((ticket, decision)) = state.scheduler.poll_output() {
             // This cannot fail: a waiter removes its sender before its receiver is dropped.
-            let _ = state.waiters.remove(&ticket).map(|sender| sender.send(decision));
+            let _ = state.waiters.remove(&ticket).map(|(sender, _)| sender.send(decision));
         }
 
         let Some(set) = state.timer else { return };

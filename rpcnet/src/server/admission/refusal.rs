@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    Admission, now,
+    Admission, State, now,
     scheduler::{Ceilings, Refusal, Scheduler},
 };
 use crate::base::{Code, Executed, FULL, Reason, Status};
@@ -14,7 +14,7 @@ const RETRY_AFTER_RANGE: (Duration, Duration) = (Duration::from_millis(10), Dura
 
 impl Admission {
     pub(super) fn refusal_status(&self, method: usize, refusal: Refusal) -> Status {
-        let scheduler = &self.lock().scheduler;
+        let State { scheduler, slots_rejected_at, .. } = &mut *self.lock();
         let (counts, queued, _) = scheduler.method_load(now(), method);
         let Ceilings { running_max, queued_max, .. } = scheduler.ceilings;
 
@@ -38,6 +38,8 @@ impl Admission {
                 counts.running
             ),
         };
+
+        slots_rejected_at.extend(self.method(method).slots.clone().map(|name| (name, now())));
 
         let (min, max) = RETRY_AFTER_RANGE;
         let retry_after = scheduler.expected_wait(method, queued).clamp(min, max);

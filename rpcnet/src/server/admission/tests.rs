@@ -107,7 +107,7 @@ async fn a_call_gets_the_slot_that_is_freed_while_it_enters_the_queue() {
 
     let state = &mut *admission.lock();
     let ticket = state.scheduler.enqueue(now(), render, call);
-    state.waiters.insert(ticket, sender);
+    state.waiters.insert(ticket, (sender, (0, crate::MethodId::from_bits(0))));
     drop(permit);
     admission.flush(state);
 

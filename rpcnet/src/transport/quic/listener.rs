@@ -21,9 +21,9 @@ use super::{
     error,
     stream::{CLOSE_REJECTED, CountedEndpoint, PREAMBLE, QuicStream},
 };
-use crate::base::text::Printable;
+use crate::base::{log_limit::warning_due, text::Printable};
 use crate::transport::{
-    AcceptedConnection, Address, Identity, Listener, QUEUED_CONNECTIONS_MAX,
+    AcceptedConnection, Address, Identity, Listener, Peer, QUEUED_CONNECTIONS_MAX,
     dual_stack::bind_udp,
     tls::{certificate, handshakes::PendingHandshakes},
 };
@@ -133,7 +133,9 @@ impl QuicAcceptor {
                     ));
                 }
                 Err(error) => {
-                    tracing::error!(error = %Printable(&error), addr = %self.local_addr, "UDP socket failed and cannot be reopened: retrying");
+                    if let Some(suppressed) = warning_due("failed UDP socket", "") {
+                        tracing::error!(error = %Printable(&error), addr = %self.local_addr, suppressed, "UDP socket failed and cannot be reopened: retrying");
+                    }
                 }
             }
         }
@@ -169,7 +171,9 @@ impl QuicAcceptor {
         match crypto_config(&self.quic, &self.local_addr.into()) {
             Ok(crypto) => config.crypto = crypto,
             Err(error) => {
-                tracing::warn!(%peer, error = %Printable(&error), "connection rejected: the certificates cannot be used");
+                if let Some(suppressed) = warning_due("unusable certificates", "") {
+                    tracing::warn!(%peer, error = %Printable(&error), suppressed, "connection rejected: the certificates cannot be used");
+                }
                 return incoming.refuse();
             }
         }
@@ -256,7 +260,9 @@ async fn handshake_with_timeout(
             Some(AcceptedConnection { identity, subject, ..AcceptedConnection::new(Box::new(stream), peer) })
         }
         Err(error) => {
-            tracing::info!(%peer, error = %Printable(&error), "QUIC handshake failed");
+            if let Some(suppressed) = Peer::from(peer).line_due("failed QUIC handshake", &error) {
+                tracing::info!(%peer, error = %Printable(&error), suppressed, "QUIC handshake failed");
+            }
             None
         }
     }

@@ -122,7 +122,9 @@ pub(super) async fn handshake_with_timeout(
             None
         }
         Err(error) => {
-            tracing::info!(%peer, error = %Printable(&error), "TLS handshake failed");
+            if let Some(suppressed) = peer.line_due("failed TLS handshake", &error) {
+                tracing::info!(%peer, error = %Printable(&error), suppressed, "TLS handshake failed");
+            }
             None
         }
     }

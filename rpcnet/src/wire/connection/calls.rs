@@ -9,7 +9,7 @@ use super::{Connection, ConnectionState, PeerState};
 use crate::{
     base::{Attachment, Executed, Payload, Reason, ResponseKind, Status, time::saturating_add},
     wire::{
-        AttachmentPermit,
+        AttachmentPermit, InboundUsage,
         flow_control::CallStreams,
         frame::FrameKind,
         head::{CallHead, ReplyHead, WireResponse},
@@ -90,6 +90,10 @@ impl Connection {
             needed: if size > SMALL_CALL_BYTES_MAX { size } else { 0 },
         };
         Some([calls, bytes])
+    }
+
+    pub(crate) fn inbound_usage(&self) -> InboundUsage {
+        self.inbound_calls.usage()
     }
 
     /// Frees the slot of a call. Sends CANCEL if its response or response stream is incomplete.

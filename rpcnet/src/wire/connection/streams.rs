@@ -133,7 +133,7 @@ impl Connection {
         }
         streams.sending.close();
         if let Err(status) = &end {
-            trace!(stream = ?id, status = %Printable(&status), "outbound stream aborted");
+            trace!(stream = ?id, status = %Printable(status.error_text()), "outbound stream aborted");
         }
         self.outbox.send_stream_end(id, end);
         self.inbound_calls.finish_response_stream(id);
@@ -229,7 +229,7 @@ impl Connection {
             FrameKind::Finish => Ok(()),
             _ => {
                 let status = decode_reset_status(frame)?;
-                trace!(stream = ?id, status = %Printable(&status), "inbound stream aborted by the peer");
+                trace!(stream = ?id, status = %Printable(status.error_text()), "inbound stream aborted by the peer");
                 Err(status)
             }
         };

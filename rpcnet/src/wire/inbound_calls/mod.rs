@@ -2,6 +2,7 @@
 
 mod slot;
 mod stalls;
+pub(super) mod usage;
 
 use std::time::Instant;
 
@@ -390,8 +391,13 @@ impl InboundCalls {
             })
         });
         let IncomingCall { id, deadline, .. } = call;
-        self.slots[id.slot()] =
-            InboundSlot::Running(RunningCall { id, deadline, response_sent: false, streams });
+        self.slots[id.slot()] = InboundSlot::Running(RunningCall {
+            id,
+            method: call.head.method,
+            deadline,
+            response_sent: false,
+            streams,
+        });
         InboundAction::Run(call)
     }
 

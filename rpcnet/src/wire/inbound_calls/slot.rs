@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, MethodId, Reason, Status},
     wire::{
         flow_control::CallStreams, output::IncomingCall, partial_message::PartialMessage, stream_id::StreamId,
     },
@@ -23,6 +23,7 @@ pub(super) enum InboundSlot {
 #[derive(Debug)]
 pub(super) struct RunningCall {
     pub(super) id: StreamId,
+    pub(super) method: MethodId,
     pub(super) deadline: Option<Instant>,
     /// The response has been sent, and its stream follows.
     pub(super) response_sent: bool,

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use crate::base::log_limit::warning_due;
 use crate::idempotency::{
     backends::url::{StoreUrl, namespace_name},
     interface::{Claim, ClaimResult, FINISH_TIMEOUT_DEFAULT},
@@ -135,7 +136,9 @@ impl WhenUnavailable {
                 Ok(ClaimResult::MaybeForgotten)
             }
             Self::RunUnrecorded => {
-                tracing::warn!(%error, "running a keyed call without a record: a repeat can run it again");
+                if let Some(suppressed) = warning_due("unrecorded run", "") {
+                    tracing::warn!(%error, suppressed, "running a keyed call without a record: a repeat can run it again");
+                }
                 Ok(ClaimResult::Run {
                     fence: Self::UNRECORDED_FENCE,
                     is_rerun: claim.first_attempt_age().is_some(),

@@ -4,10 +4,13 @@
 //! and servers therefore need no bounds of their own: a type that does not implement `Serialize` causes one compiler
 //! error, at that type, and not one in every function that uses it.
 
+mod error_probe;
+
 use std::{any::TypeId, cell::Cell, ops::Deref};
 
 use bytes::{Bytes, BytesMut};
 
+pub use self::error_probe::ErrorProbe;
 use crate::{
     base::{AppError, Attachment, HttpStatus},
     codec::{CodecError, Codecs, Layout, MessageType, SharedMessage, WireValue, reflect::Traceable},

@@ -1,0 +1,171 @@
+//! Faults that last: their start, their reminders and their end.
+
+use rpcnet_app::{
+    AppBuilder, StartError,
+    testkit::{TestApp, TestCluster, TestClusterExt},
+};
+use tokio::task::JoinSet;
+use tracing::Level;
+
+use super::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[rpc_trait]
+trait Files {
+    async fn upload(&self, _name: String, mut chunks: Streaming<u8>) -> rpcnet::Result<()> {
+        while chunks.next().await.is_some() {}
+        Ok(())
+    }
+
+    async fn list(&self) -> rpcnet::Result<()> {
+        Ok(())
+    }
+
+    async fn delete(&self) -> rpcnet::Result<()> {
+        Ok(())
+    }
+}
+
+impl Files for () {}
+
+async fn serve(settings: AppBuilder) -> Result<rpcnet_app::App, StartError> {
+    Ok(settings.bind().await?.service(FilesServer::new(())))
+}
+
+/// Starts uploads that end when the result is dropped.
+fn leak_uploads(caller: &TestApp, count: usize, name: &str) -> JoinSet<()> {
+    let upload = |_| {
+        let (files, name) = (FilesClient::new(caller.client()), name.to_owned());
+        async move {
+            let (_sender, chunks) = Streaming::channel(1);
+            drop(files.upload(name, chunks).await);
+        }
+    };
+    (0..count).map(upload).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_caller_without_workers_logs_one_warning_rare_reminders_and_the_recovery() {
+    discard_other_logs();
+    let cluster = TestCluster::new(1);
+    let worker = cluster.app("files").start(serve).await.unwrap();
+    let _caller = cluster.app("web").connect().await.unwrap();
+
+    let log = Warnings::with_level(Level::INFO);
+    worker.kill();
+    sleep(60 * MINUTE).await;
+
+    assert_eq!(log.text().lines().count(), 4, "{:.2000}", log.text());
+    assert_eq!(log.lines_with("no node provides the list of workers").len(), 4);
+    assert_contains(log.text(), &["WARN", &worker.rpc_addr().to_string()]);
+
+    let _worker = cluster.app("files").start(serve).await.unwrap();
+    sleep(MINUTE).await;
+    assert_eq!(log.lines_with("provides the list of workers again").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_calls_of_a_lazy_caller_name_the_address_that_refuses_or_is_silent() {
+    discard_other_logs();
+    let cluster = TestCluster::new(1);
+    let worker = cluster.app("files").start(serve).await.unwrap();
+
+    for (port, cause) in [(1, "no server is listening"), (worker.rpc_addr().port(), "list of workers")] {
+        let address = format!("{}:{port}", worker.ip());
+        let caller = cluster.app(&format!("web-{port}")).var("RPCNET_RPC_SEEDS", &address);
+        let caller = caller.connect_with(async |settings| settings.connect_lazy()).await.unwrap();
+
+        assert_contains(FilesClient::new(caller.client()).list().await.unwrap_err(), &[&address, cause]);
+        worker.cut_off();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_quorum_has_the_same_advice_in_the_log_and_in_why() {
+    let (log, cluster) = (Warnings::with_level(Level::INFO), TestCluster::new(1));
+    let mut workers = Vec::new();
+    for label in ["files-1", "files-2", "files-3"] {
+        workers.push(cluster.app(label).start(|settings| serve(settings.quorum_gate())).await.unwrap());
+    }
+    sleep(MINUTE).await;
+    workers[0].cut_off();
+    sleep(MINUTE).await;
+
+    let expected = ["has lost the quorum: 1 of 3 nodes", "start the failed nodes"];
+    assert_eq!(log.lines_with("lost the quorum").len(), 1, "{}", log.text());
+    assert_contains(log.lines_with("WARN").concat(), &expected);
+
+    let files = FilesClient::new(workers[0].client());
+    assert_contains(
+        why_during(&workers[0].client(), "Files/delete", async || files.delete().await).await,
+        &expected,
+    );
+
+    cluster.heal();
+    sleep(MINUTE).await;
+    assert_eq!(log.lines_with("the problem has ended").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_restart_logs_no_warning() {
+    let (log, cluster) = (Warnings::capture(), TestCluster::new(1));
+    let start = async |number| {
+        let wire = async |settings| {
+            Ok::<_, StartError>(serve(settings).await?.service(InventoryServer::new(Stock(1))))
+        };
+        cluster.app(&format!("stock-{number}")).start(wire).await.unwrap()
+    };
+    let mut workers = vec![start(1).await, start(2).await];
+    let caller = cluster.app("web").connect().await.unwrap();
+
+    let stock = InventoryClient::new(caller.client());
+    let load = tokio::spawn(async move {
+        while stock.reserve(Uuid::new_v4()).await.is_ok() {
+            sleep(SECOND / 20).await;
+        }
+    });
+    for number in 3..=4 {
+        workers.push(start(number).await);
+        sleep(10 * SECOND).await;
+        workers.remove(0).drain().await.unwrap();
+    }
+
+    assert!(!load.is_finished());
+    assert_eq!(log.text(), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_and_why_name_each_full_limit_and_the_caller_that_leaks_uploads() {
+    for (setting, uploads, name_bytes) in
+        [("concurrent_calls_max", 18_000, 0), ("slots(\"disk\")", 4, 0), ("request_bytes_max", 20, 64 << 10)]
+    {
+        let (log, cluster) = (Warnings::with_level(Level::INFO), TestCluster::new(1));
+        let wire = move |settings: AppBuilder| async move {
+            let bytes_max = if name_bytes > 0 { 2 << 20 } else { Server::REQUEST_BYTES_MAX_DEFAULT };
+            let app = serve(settings.with_server(move |server| server.request_bytes_max(bytes_max))).await?;
+            let app = if uploads == 4 { app.slots("disk", 4, ["Files/*"]) } else { app };
+            Ok::<_, StartError>(app.allow("rpcnet/status", ["ops"]))
+        };
+        let _worker = cluster.app("files").identity("files").start(wire).await.unwrap();
+        let connect = async |name| cluster.app(name).identity(name).connect().await.unwrap();
+        let (leaker, ops) = (connect("importer").await, connect("ops").await);
+
+        let leaked = leak_uploads(&leaker, uploads, &"x".repeat(name_bytes));
+        sleep(SECOND).await;
+
+        // This caller has more calls than the holder of the slots, but they only wait.
+        let waiting = leak_uploads(&ops, 6, "");
+        drop(FilesClient::new(ops.client()).list().await);
+        sleep(10 * SECOND).await;
+
+        let expected = [&format!("has filled `{setting}`"), "the largest holder is importer", "Files/upload"];
+        assert_eq!(log.lines_with(expected[0]).len(), 1, "{}", log.text());
+        assert_contains(&log.lines_with(expected[0])[0], &expected);
+        assert_contains(ops.client().why("Files").await, &expected);
+
+        drop((leaked, waiting));
+        sleep(MINUTE).await;
+        assert_eq!(log.lines_with("the problem has ended").len(), log.lines_with("has filled").len());
+    }
+}

@@ -1,0 +1,52 @@
+//! The lasting states of a process, which its own log reports too.
+
+use rpcnet::private::{FullLimit, Holder};
+
+use super::Problem;
+use crate::status::LostQuorum;
+
+/// The remaining validity below which a certificate is a problem. A week leaves time to renew it by hand.
+const CERTIFICATE_SECONDS_MIN: i64 = 7 * 86_400;
+
+impl LostQuorum {
+    pub(crate) fn problem(self) -> Problem {
+        let Self { visible, needed, total } = self;
+        Problem::warning(
+            "quorum_lost",
+            format!("has lost the quorum: {visible} of {total} nodes are reachable, and {needed} are needed"),
+            "start the failed nodes or repair the network, as `rpcnet members` shows; until then, `quorum_gate` rejects writes, and \
+             there is no leader",
+        )
+    }
+}
+
+pub(in crate::status) fn full_limit(FullLimit { setting, used, max, holder, .. }: &FullLimit) -> Problem {
+    let holder = match holder {
+        Some(Holder { caller, held, method: Some(method), .. }) => {
+            format!("the largest holder is {caller} with {held}, mostly in {method}")
+        }
+        Some(Holder { caller, held, .. }) => format!("the largest holder is {caller} with {held}"),
+        None => "its log names the largest holder".to_owned(),
+    };
+
+    Problem::warning(
+        "full_limit",
+        format!("has filled `{setting}` with {used} of {max}; {holder}"),
+        "check that this caller ends its calls and streams, and what their handlers wait for; if the load is normal, add workers or \
+         raise the limit",
+    )
+}
+
+pub(in crate::status) fn certificate_problem(seconds_left: i64) -> Option<Problem> {
+    let fix = "replace the files of the certificate; the process reloads them without a restart";
+    let expires_in = |time| {
+        Problem::warning("certificate_expiry", format!("has a certificate that expires in {time}"), fix)
+    };
+
+    match seconds_left {
+        ..0 => Some(Problem::error("certificate_expiry", "has an expired certificate", fix)),
+        0..7_200 => Some(expires_in(format!("{} min", seconds_left / 60))),
+        7_200..CERTIFICATE_SECONDS_MIN => Some(expires_in(format!("{} h", seconds_left / 3_600))),
+        _ => None,
+    }
+}

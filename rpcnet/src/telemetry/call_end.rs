@@ -1,0 +1,214 @@
+//! Sees the end of each call and of its response stream, and passes it to the metrics and to the log of errors.
+//!
+//! The error of a handler reaches that log earlier, from `server/execution.rs`: a handler can outlive its call.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{
+    errors::{self, MethodErrors},
+    is_intermediate, is_stream_failure,
+    metrics::{self, Key, Outcome, Side},
+};
+use crate::{
+    base::{Code, Executed, Reason, Status},
+    call::{Context, MethodName, Request, Response},
+};
+
+/// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
+/// later by the delay of the request.
+const TIMED_OUT_SHARE: f64 = 0.9;
+
+/// The time from which a cancelled call is logged, because its client can have a timeout of its own. Hedges cancel shorter calls.
+const SLOW_CANCELLATION: Duration = Duration::from_secs(1);
+
+const TIMED_OUT: Outcome = Outcome::Failed(Code::DeadlineExceeded);
+const CANCELLED: Outcome = Outcome::Failed(Code::Cancelled);
+
+/// Measures one call and logs its failure, for implementations of [`CallInvoker`](crate::CallInvoker). Dropping it counts the call as
+/// cancelled, or as timed out if it has used up the time of its handler.
+#[derive(Debug)]
+#[must_use]
+pub struct CallTimer(Option<ClientCall>);
+
+#[derive(Debug)]
+struct ClientCall {
+    key: Key,
+    name: MethodName,
+    started_at: Instant,
+    /// The deadline of the handler that makes the call.
+    deadline: Option<std::time::Instant>,
+}
+
+impl CallTimer {
+    /// Starts to measure a call at the client. Clears [`Request::measure`], so that its attempts do not count as further calls.
+    #[inline]
+    pub fn start(request: &mut Request, now: Instant) -> Self {
+        Self(std::mem::take(&mut request.measure).then(|| {
+            let (handler, deadline) = Context::current_call().unzip();
+            let key = Key { handler, ..Key::new(Side::Client, request.method) };
+            ClientCall { key, name: request.name.clone(), started_at: now, deadline: deadline.flatten() }
+        }))
+    }
+
+    /// Records the duration of the call.
+    #[inline]
+    pub fn finish(&mut self, result: Result<&Response, &Status>) {
+        let Some(call) = self.0.take().filter(|_| !result.is_err_and(is_intermediate)) else { return };
+
+        let key = with_result(call.key, result);
+        metrics::record(key, &call.name, || call.started_at.elapsed());
+        if key.outcome != Outcome::Ok {
+            errors::handle_sent_call(key.method, &call.name, result.err());
+        }
+    }
+
+    /// Like [`finish`](Self::finish), and also records a later failure of the response stream. Not part of the API.
+    #[doc(hidden)]
+    #[inline]
+    pub fn finish_and_watch(&mut self, result: &mut Result<Response, Status>) {
+        if let (Some(call), Ok(response @ Response { items: Some(_), .. })) = (&self.0, &mut *result) {
+            call.watch_stream(response);
+        }
+        self.finish(result.as_ref());
+    }
+}
+
+impl ClientCall {
+    fn watch_stream(&self, response: &mut Response) {
+        let key = Key { outcome: Outcome::StreamError, ..self.key };
+        let (name, elapsed) = (self.name.clone(), self.started_at.elapsed());
+
+        let report = move |status: Option<&Status>| {
+            if let Some(status) = status.filter(|status| is_stream_failure(status)) {
+                metrics::record(key, &name, || elapsed);
+                errors::handle_received_stream(&name, status);
+            }
+        };
+        response.items = response.items.take().map(|items| items.on_abort(report));
+    }
+}
+
+impl Drop for CallTimer {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(ClientCall { key, name, started_at, deadline }) = &self.0 {
+            let outcome = outcome_of_drop(*started_at, *deadline);
+            metrics::record(Key { outcome, ..*key }, name, || started_at.elapsed());
+        }
+    }
+}
+
+/// A call at a server, from its arrival until its response. Dropping it records a timeout or a cancellation.
+pub(crate) struct ServedCall {
+    /// `None` after the end.
+    errors: Option<Arc<MethodErrors>>,
+    pub(crate) context: Context,
+    started_at: Instant,
+}
+
+impl ServedCall {
+    #[inline]
+    pub(crate) fn new(errors: &Arc<MethodErrors>, context: Context, started_at: Instant) -> Self {
+        Self { errors: Some(Arc::clone(errors)), context, started_at }
+    }
+
+    /// Records the result, and a later failure of its stream.
+    #[inline]
+    pub(crate) fn finish_and_watch(&mut self, result: &mut Result<Response, Status>) {
+        if let (Some(errors), Ok(response @ Response { items: Some(_), .. })) = (&self.errors, &mut *result) {
+            self.watch_stream(Arc::clone(errors), response);
+        }
+        self.finish(result.as_ref());
+    }
+
+    #[inline]
+    pub(crate) fn finish(&mut self, result: Result<&Response, &Status>) {
+        let Some(errors) = self.errors.take().filter(|_| !result.is_err_and(is_intermediate)) else { return };
+        if result.is_ok() && !metrics::is_enabled() {
+            return;
+        }
+
+        let (context, now) = (&self.context, Instant::now());
+        let mut key = with_result(self.key(), result);
+        key.method.take_if(|_| *errors.method == *metrics::OTHER_METHOD);
+        key.is_replayed = context.request_id().is_some() && context.response_extras().is_replayed;
+
+        // A handler that blocks its thread returns although its client has given up.
+        if result.is_ok() && context.deadline().is_some_and(|deadline| now.into_std() >= deadline) {
+            key.outcome = TIMED_OUT;
+        }
+        metrics::record(key, &errors.method, || now - self.started_at);
+
+        match result {
+            _ if key.outcome == TIMED_OUT => {
+                errors.handle_unanswered(TIMED_OUT, context, now - self.started_at);
+            }
+            Err(status) => errors.handle_status(context, status),
+            Ok(_) => {}
+        }
+    }
+
+    fn watch_stream(&self, errors: Arc<MethodErrors>, response: &mut Response) {
+        let key = Key { outcome: Outcome::StreamError, ..self.key() };
+        let (started_at, deadline) = (self.started_at, self.context.deadline());
+        let elapsed = started_at.elapsed();
+
+        let report = move |status: Option<&Status>| {
+            let timeout = (outcome_of_drop(started_at, deadline) == TIMED_OUT).then(|| {
+                Status::new(
+                    Reason::DeadlineExceeded,
+                    Executed::Yes,
+                    "the deadline passed before the stream was complete",
+                )
+            });
+
+            if let Some(status) = status.or(timeout.as_ref()).filter(|status| is_stream_failure(status)) {
+                metrics::record(key, &errors.method, || elapsed);
+                errors.handle_stream_error(status);
+            }
+        };
+        response.items = response.items.take().map(|items| items.on_abort(report));
+    }
+
+    #[inline]
+    fn key(&self) -> Key {
+        Key::new(Side::Server, self.context.head().method)
+    }
+
+    #[cold]
+    fn handle_dropped(&self, errors: &MethodErrors) {
+        let elapsed = self.started_at.elapsed();
+        let outcome = outcome_of_drop(self.started_at, self.context.deadline());
+        metrics::record(Key { outcome, ..self.key() }, &errors.method, || elapsed);
+
+        // The duration of an upload depends on its client.
+        if outcome == TIMED_OUT || elapsed >= SLOW_CANCELLATION && !self.context.head().items_follow {
+            errors.handle_unanswered(outcome, &self.context, elapsed);
+        }
+    }
+}
+
+impl Drop for ServedCall {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(errors) = &self.errors {
+            self.handle_dropped(errors);
+        }
+    }
+}
+
+#[inline]
+fn with_result(key: Key, result: Result<&Response, &Status>) -> Key {
+    let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
+    Key { method: key.method.filter(|_| !is_unknown), outcome: Outcome::of(result), ..key }
+}
+
+fn outcome_of_drop(started_at: Instant, deadline: Option<std::time::Instant>) -> Outcome {
+    let timeout = deadline.map(|deadline| deadline - started_at.into_std());
+    let has_timed_out =
+        timeout.is_some_and(|timeout| started_at.elapsed() >= timeout.mul_f64(TIMED_OUT_SHARE));
+
+    if has_timed_out { TIMED_OUT } else { CANCELLED }
+}
