@@ -94,7 +94,11 @@ fn exporter(endpoint: Option<&str>) -> Result<SpanExporter, HttpError> {
             let millis = otlp_variable("TIMEOUT").and_then(|millis| millis.parse().ok());
             let timeout = millis.map_or(OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT, Duration::from_millis);
             Ok(builder
-                .with_http_client(https::Client::new(otlp_variable("CERTIFICATE"), timeout)?)
+                .with_http_client(https::Client::new(
+                    otlp_variable("CERTIFICATE"),
+                    client_identity(),
+                    timeout,
+                )?)
                 .build()?)
         }
         Some(url) if !url.starts_with("http://") => {
@@ -102,6 +106,16 @@ fn exporter(endpoint: Option<&str>) -> Result<SpanExporter, HttpError> {
         }
         _ => Ok(builder.build()?),
     }
+}
+
+fn client_identity() -> Option<https::ClientIdentity> {
+    let (certificate, key) = (otlp_variable("CLIENT_CERTIFICATE"), otlp_variable("CLIENT_KEY"));
+    if certificate.is_some() != key.is_some() {
+        warn!(
+            "traces are exported without a client certificate: set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and _CLIENT_KEY"
+        );
+    }
+    Some(https::ClientIdentity { certificate: certificate?, key: key? })
 }
 
 /// Returns a setting of the exporter: that for traces, or else that for all signals.

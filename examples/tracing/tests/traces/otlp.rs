@@ -161,12 +161,20 @@ async fn a_caller_flushes_its_spans_to_a_trusted_https_endpoint() -> rpcnet::Res
     let (plain_endpoint, batches) = start_receiver().await;
     let authority = CertificateAuthority::new()?;
     let issued = authority.issue(["localhost"])?;
-    let tls = Tls::builder().certificate(issued.chain, issued.key).build()?.for_https()?;
+    let tls =
+        Tls::builder().certificate(issued.chain, issued.key).roots(authority.roots()).build()?.for_https()?;
 
+    let client = authority.issue(["spiffe://test/shop"])?;
+    let [chain, key] = [tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?];
+    std::fs::write(&chain, client.chain.to_vec()?)?;
+    std::fs::write(&key, client.key.to_vec()?)?;
+
+    let (identities, received_identities) = mpsc::channel();
     let mut listener = tls.listen(&"127.0.0.1:0".into()).await?;
     let endpoint = format!("https://{}", listener.address()).replace("127.0.0.1", "localhost");
     tokio::spawn(async move {
         while let Ok(mut accepted) = std::future::poll_fn(|cx| listener.poll_accept(cx)).await {
+            identities.send(accepted.identity.take()).unwrap();
             let mut receiver =
                 TcpStream::connect(plain_endpoint.trim_start_matches("http://")).await.unwrap();
             let _ = tokio::io::copy_bidirectional(&mut accepted.stream, &mut receiver).await;
@@ -174,7 +182,12 @@ async fn a_caller_flushes_its_spans_to_a_trusted_https_endpoint() -> rpcnet::Res
     });
 
     let roots = tempfile::NamedTempFile::new()?;
-    for (trusted, exports) in [(authority, true), (CertificateAuthority::new()?, false)] {
+    for (trusted, key, exports, is_identified, warning) in [
+        (&authority, None, true, false, ""),
+        (&authority, Some(&key), true, true, ""),
+        (&authority, Some(&chain), true, false, "cannot read the file in OTEL_EXPORTER_OTLP_CLIENT_KEY"),
+        (&CertificateAuthority::new()?, None, false, false, "invalid peer certificate"),
+    ] {
         std::fs::write(&roots, trusted.roots().to_vec()?)?;
 
         let mut program = Command::new(std::env::current_exe()?);
@@ -185,10 +198,17 @@ async fn a_caller_flushes_its_spans_to_a_trusted_https_endpoint() -> rpcnet::Res
         program
             .env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)
             .env("OTEL_EXPORTER_OTLP_CERTIFICATE", roots.path());
+        if let Some(key) = key {
+            program
+                .env("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", chain.path())
+                .env("OTEL_EXPORTER_OTLP_TRACES_CLIENT_KEY", key.path());
+        }
 
         let output = program.output().await?;
         assert!(output.status.success(), "{output:?}");
         assert_eq!(batches.try_iter().count() > 0, exports, "{output:?}");
+        assert_eq!(received_identities.try_iter().flatten().count() > 0, is_identified, "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
     }
     Ok(())
 }
