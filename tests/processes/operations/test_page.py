@@ -78,6 +78,9 @@ class ChainOfServices(PageTest):
         expect(self.page.locator('#workers [data-name="shipping-1"]')).to_contain_text("not measured")
         expect(self.page.locator("#workers .good, #members .good")).to_have_count(0)
         expect(self.page.locator("#calls")).to_contain_text("p99 ≤")
+        expect(self.page.locator("#problems .card")).to_contain_text("connection refused")
+        expect(self.page.locator('#workers [data-name="web-1"] [data-column="Last error"]')).to_contain_text("connection refused")
+        expect(self.page.locator('#workers [data-name="currency-1"]')).to_contain_text(re.compile("see problem above.*in rotation"))
         self.check_layouts("chain")
 
         for prefix in ["", "api/"]:
