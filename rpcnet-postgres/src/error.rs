@@ -79,7 +79,10 @@ impl From<sqlx::Error> for DatabaseError {
         match error {
             sqlx::Error::Database(error) => {
                 let code = error.code().unwrap_or_default().into_owned();
-                tracing::debug!(code, message = ?error.message(), "PostgreSQL rejected a statement");
+
+                // The errors of a login quote the names of the user and the database, into which a typing error can move the password.
+                let message = (!code.starts_with("28") && code != "3D000").then(|| error.message());
+                tracing::debug!(code, message, "PostgreSQL rejected a statement");
                 Self::Rejected { code }
             }
             // rustls reports a rejected certificate as invalid data.

@@ -10,6 +10,9 @@ use crate::{
     status::ProblemLog,
 };
 
+/// The time in which a new node waits for its first quorum without a warning. The other nodes can be starting too.
+pub(super) const FIRST_QUORUM_WAIT: Duration = Duration::from_secs(30);
+
 /// Logs an event: with `warn` if an operator may have to act, otherwise with `info` or `debug`.
 pub(super) fn log_event(event: &ClusterEvent) {
     match event {
@@ -82,7 +85,10 @@ pub(super) fn log_quorum(log: &mut ProblemLog, quorum: Quorum) {
 
     match quorum.as_lost() {
         Some(lost) => log.handle_found(now(), SUBJECT, &lost.problem()),
-        None if quorum.held => log.handle_absent(now(), SUBJECT),
+        None if quorum.held => {
+            log.handle_absent(now(), SUBJECT);
+            *log = ProblemLog::default();
+        }
         None => {}
     }
 }

@@ -178,7 +178,7 @@ impl AttemptRecorder {
             let status = Status::new(
                 Reason::UndecodableResponse,
                 Executed::Yes,
-                format!("cannot decode the response: {error}"),
+                format!("cannot decode the response of {} bytes: {error}", message.len()),
             );
             let summary = || (status.code().name(), status.error_text());
             self.end(Ending::Failed, None, summary);

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
 use rpcnet::{
     CallOptions, KeyedCallStats, ServerHandle, ServerLoad,
-    private::{FullLimit, RecentError},
+    private::{ErrorSample, FullLimit},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -290,7 +290,7 @@ pub struct ServerStatus {
     pub unfinished: BTreeMap<String, usize>,
     /// The last errors by method. `None` if the reader may not read them, and for releases before 0.2.4.
     #[serde(default)]
-    pub errors: Option<BTreeMap<String, Vec<RecentError>>>,
+    pub errors: Option<BTreeMap<String, Vec<ErrorSample>>>,
     /// The limits that keep calls from starting. Empty for releases before 0.2.4.
     #[serde(default)]
     pub full_limits: Vec<FullLimit>,

@@ -30,6 +30,11 @@ const END_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct ProblemLog(LastingFault);
 
 impl ProblemLog {
+    /// Ignores a problem that ends within `delay`.
+    pub(crate) fn starting_after(delay: Duration) -> Self {
+        Self(LastingFault::default().starting_after(delay))
+    }
+
     pub(crate) fn handle_found(&mut self, now: Instant, subject: &str, Problem { text, fix, .. }: &Problem) {
         if let Some(seconds) = self.0.handle_failure(now) {
             tracing::warn!(target: TARGET, subject, seconds, fix, "this process {}", Printable(text));

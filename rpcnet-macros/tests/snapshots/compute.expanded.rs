@@ -81,10 +81,12 @@ const _: () = {
     );
     fn __rpcnet_square() -> ::rpcnet::private::Method<(i64,), i64, ComputeError> {
         ::rpcnet::private::Method::new(
-            &__RPCNET_square,
-            ::rpcnet::private::arguments_1::<i64>(),
-            ::rpcnet::private::response_marshallers::<i64, ComputeError>(),
-        )
+                &__RPCNET_square,
+                ::rpcnet::private::arguments_1::<i64>(),
+                ::rpcnet::private::response_marshallers::<i64, ComputeError>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_charge() -> ::rpcnet::private::Method<
         (String, u64),
@@ -92,10 +94,12 @@ const _: () = {
         ComputeError,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_charge,
-            ::rpcnet::private::arguments_2::<String, u64>(),
-            ::rpcnet::private::response_marshallers::<Receipt, ComputeError>(),
-        )
+                &__RPCNET_charge,
+                ::rpcnet::private::arguments_2::<String, u64>(),
+                ::rpcnet::private::response_marshallers::<Receipt, ComputeError>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_launch() -> ::rpcnet::private::Method<
         (String,),
@@ -103,13 +107,15 @@ const _: () = {
         <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Err,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_launch,
-            ::rpcnet::private::arguments_1::<String>(),
-            ::rpcnet::private::response_marshallers::<
-                <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Ok,
-                <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Err,
-            >(),
-        )
+                &__RPCNET_launch,
+                ::rpcnet::private::arguments_1::<String>(),
+                ::rpcnet::private::response_marshallers::<
+                    <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Ok,
+                    <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Err,
+                >(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ComputeClient<::rpcnet::private::Channel> {

@@ -100,10 +100,12 @@ const _: () = {
         Error,
     > {
         crate::vendored::rpcnet::private::Method::new(
-            &__RPCNET_area,
-            crate::vendored::rpcnet::private::arguments_1::<Shape>(),
-            crate::vendored::rpcnet::private::response_marshallers::<f64, Error>(),
-        )
+                &__RPCNET_area,
+                crate::vendored::rpcnet::private::arguments_1::<Shape>(),
+                crate::vendored::rpcnet::private::response_marshallers::<f64, Error>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[cfg(not(unix))]
     fn __rpcnet_area() -> crate::vendored::rpcnet::private::Method<
@@ -112,10 +114,12 @@ const _: () = {
         Error,
     > {
         crate::vendored::rpcnet::private::Method::new(
-            &__RPCNET_area,
-            crate::vendored::rpcnet::private::arguments_2::<Shape, f64>(),
-            crate::vendored::rpcnet::private::response_marshallers::<f64, Error>(),
-        )
+                &__RPCNET_area,
+                crate::vendored::rpcnet::private::arguments_2::<Shape, f64>(),
+                crate::vendored::rpcnet::private::response_marshallers::<f64, Error>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_type() -> crate::vendored::rpcnet::private::Method<
         (u8,),
@@ -123,13 +127,15 @@ const _: () = {
         <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
     > {
         crate::vendored::rpcnet::private::Method::new(
-            &__RPCNET_type,
-            crate::vendored::rpcnet::private::arguments_1::<u8>(),
-            crate::vendored::rpcnet::private::response_marshallers::<
-                <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
-                <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
-            >(),
-        )
+                &__RPCNET_type,
+                crate::vendored::rpcnet::private::arguments_1::<u8>(),
+                crate::vendored::rpcnet::private::response_marshallers::<
+                    <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
+                    <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
+                >(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_twice() -> crate::vendored::rpcnet::private::Method<
         (u8,),
@@ -137,13 +143,15 @@ const _: () = {
         <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
     > {
         crate::vendored::rpcnet::private::Method::new(
-            &__RPCNET_twice,
-            crate::vendored::rpcnet::private::arguments_1::<u8>(),
-            crate::vendored::rpcnet::private::response_marshallers::<
-                <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
-                <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
-            >(),
-        )
+                &__RPCNET_twice,
+                crate::vendored::rpcnet::private::arguments_1::<u8>(),
+                crate::vendored::rpcnet::private::response_marshallers::<
+                    <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
+                    <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
+                >(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ShapesClient<crate::vendored::rpcnet::private::Channel> {

@@ -74,10 +74,12 @@ const _: () = {
         [u8; N]: ::rpcnet::private::WireValue,
     {
         ::rpcnet::private::Method::new(
-            &__RPCNET_get,
-            ::rpcnet::private::arguments_1::<K>(),
-            ::rpcnet::private::response_marshallers::<Option<V>, [u8; N]>(),
-        )
+                &__RPCNET_get,
+                ::rpcnet::private::arguments_1::<K>(),
+                ::rpcnet::private::response_marshallers::<Option<V>, [u8; N]>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::Channel>

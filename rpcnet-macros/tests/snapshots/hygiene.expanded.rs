@@ -72,21 +72,23 @@ const _: () = {
         Error,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_all,
-            ::rpcnet::private::arguments_10::<
-                S,
-                C,
-                Option<Vec<u8>>,
-                String,
-                u8,
-                u8,
-                u8,
-                u8,
-                u8,
-                u8,
-            >(),
-            ::rpcnet::private::response_marshallers::<(), Error>(),
-        )
+                &__RPCNET_all,
+                ::rpcnet::private::arguments_10::<
+                    S,
+                    C,
+                    Option<Vec<u8>>,
+                    String,
+                    u8,
+                    u8,
+                    u8,
+                    u8,
+                    u8,
+                    u8,
+                >(),
+                ::rpcnet::private::response_marshallers::<(), Error>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ArgumentNamesClient<::rpcnet::private::Channel> {

@@ -81,13 +81,15 @@ const _: () = {
         Error,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_seventeen,
-            ::rpcnet::private::arguments_2::<
-                (u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8),
-                (String,),
-            >(),
-            ::rpcnet::private::response_marshallers::<u8, Error>(),
-        )
+                &__RPCNET_seventeen,
+                ::rpcnet::private::arguments_2::<
+                    (u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8),
+                    (String,),
+                >(),
+                ::rpcnet::private::response_marshallers::<u8, Error>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ManyClient<::rpcnet::private::Channel> {

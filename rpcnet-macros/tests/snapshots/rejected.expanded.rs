@@ -47,10 +47,12 @@ const _: () = {
     );
     fn __rpcnet_valid() -> ::rpcnet::private::Method<(u8,), u8, Error> {
         ::rpcnet::private::Method::new(
-            &__RPCNET_valid,
-            ::rpcnet::private::arguments_1::<u8>(),
-            ::rpcnet::private::response_marshallers::<u8, Error>(),
-        )
+                &__RPCNET_valid,
+                ::rpcnet::private::arguments_1::<u8>(),
+                ::rpcnet::private::response_marshallers::<u8, Error>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl RejectedClient<::rpcnet::private::Channel> {

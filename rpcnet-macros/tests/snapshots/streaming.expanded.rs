@@ -114,10 +114,12 @@ const _: () = {
         FeedError,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_watch,
-            ::rpcnet::private::arguments_1::<String>(),
-            ::rpcnet::private::streaming_response_marshallers::<Change, FeedError>(),
-        )
+                &__RPCNET_watch,
+                ::rpcnet::private::arguments_1::<String>(),
+                ::rpcnet::private::streaming_response_marshallers::<Change, FeedError>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_upload() -> ::rpcnet::private::Method<
         ((String,), ::rpcnet::private::Streaming<Bytes>),
@@ -125,10 +127,12 @@ const _: () = {
         FeedError,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_upload,
-            ::rpcnet::private::upload_1::<String, Bytes>(),
-            ::rpcnet::private::response_marshallers::<Digest, FeedError>(),
-        )
+                &__RPCNET_upload,
+                ::rpcnet::private::upload_1::<String, Bytes>(),
+                ::rpcnet::private::response_marshallers::<Digest, FeedError>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_chat() -> ::rpcnet::private::Method<
         ((), ::rpcnet::private::Streaming<Line>),
@@ -140,31 +144,37 @@ const _: () = {
         <FeedResult<Streaming<Line>> as ::rpcnet::private::StreamingMethodResult>::Err,
     > {
         ::rpcnet::private::Method::new(
-            &__RPCNET_chat,
-            ::rpcnet::private::upload_0::<Line>(),
-            ::rpcnet::private::streaming_response_marshallers::<
-                <FeedResult<
-                    Streaming<Line>,
-                > as ::rpcnet::private::StreamingMethodResult>::Item,
-                <FeedResult<
-                    Streaming<Line>,
-                > as ::rpcnet::private::StreamingMethodResult>::Err,
-            >(),
-        )
+                &__RPCNET_chat,
+                ::rpcnet::private::upload_0::<Line>(),
+                ::rpcnet::private::streaming_response_marshallers::<
+                    <FeedResult<
+                        Streaming<Line>,
+                    > as ::rpcnet::private::StreamingMethodResult>::Item,
+                    <FeedResult<
+                        Streaming<Line>,
+                    > as ::rpcnet::private::StreamingMethodResult>::Err,
+                >(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_publish() -> ::rpcnet::private::Method<(Change,), (), FeedError> {
         ::rpcnet::private::Method::new(
-            &__RPCNET_publish,
-            ::rpcnet::private::arguments_1::<Change>(),
-            ::rpcnet::private::response_marshallers::<(), FeedError>(),
-        )
+                &__RPCNET_publish,
+                ::rpcnet::private::arguments_1::<Change>(),
+                ::rpcnet::private::response_marshallers::<(), FeedError>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     fn __rpcnet_hash() -> ::rpcnet::private::Method<(Bytes,), Digest, FeedError> {
         ::rpcnet::private::Method::new(
-            &__RPCNET_hash,
-            ::rpcnet::private::arguments_1::<Bytes>(),
-            ::rpcnet::private::response_marshallers::<Digest, FeedError>(),
-        )
+                &__RPCNET_hash,
+                ::rpcnet::private::arguments_1::<Bytes>(),
+                ::rpcnet::private::response_marshallers::<Digest, FeedError>(),
+            )
+            .probe_error()
+            .with_error_printer()
     }
     #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl FeedClient<::rpcnet::private::Channel> {

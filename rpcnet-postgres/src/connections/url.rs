@@ -45,7 +45,7 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
     url.take("target_session_attrs");
 
     let has_password = login.split_once(':').is_some_and(|(_, password)| password != "@")
-        || url.get("password").is_some()
+        || url.parameters().any(|(name, _)| name == "password")
         || std::env::var("PGPASSWORD").is_ok();
 
     let parse_host = |host: &str| {
@@ -168,6 +168,7 @@ mod tests {
         for url in [
             "postgres://shop:a,b@one:1,two:2/orders?target_session_attrs=read-write&sslrootcert=system",
             "postgresql://shop@/orders?host=one,two&port=1,2&sslrootcert=system",
+            "postgres://shop@one:1,two:2/orders?application_name=shop&\nsslmode=verify-full",
         ] {
             let hosts = parse(StoreUrl::new(url)).unwrap();
             let addresses: Vec<_> = hosts.iter().map(|host| (host.get_host(), host.get_port())).collect();

@@ -12,18 +12,32 @@ pub(crate) const TEXT_BYTES_MAX: usize = 1 << 10;
 
 const HIDDEN: &str = "(hidden)";
 
-/// After these words, the messages of all releases continue with an error of serde, which can quote an argument or a result. They are
-/// found by their text, because a handler can include them in an error of its own.
-const BEFORE_VALUES: [&str; 4] = [
-    "cannot decode the arguments",
-    "cannot decode the response",
-    "cannot decode a stream item",
-    "incompatible method",
+/// After these words, the messages of all releases can quote a value. They are found by their text, because a handler can include them
+/// in an error of its own. If they end with "of", a length follows.
+const BEFORE_VALUES: [(&str, Quoted); 8] = [
+    ("cannot decode the arguments of ", Quoted::Argument),
+    ("incompatible method: ", Quoted::Argument),
+    ("cannot convert a value for a server with another version: ", Quoted::Argument),
+    ("cannot encode its position: ", Quoted::Argument),
+    ("cannot decode the response of ", Quoted::Result),
+    ("cannot decode a stream item of ", Quoted::Result),
+    ("cannot convert the recorded response for this client: ", Quoted::Result),
+    ("unauthenticated: ", Quoted::Token),
 ];
+
+const NO_CREDENTIALS: &str = "the caller has no valid token or client certificate";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Quoted {
+    Argument,
+    Result,
+    /// A layer can quote the token that it has rejected.
+    Token,
+}
 
 static HIDES_ERROR_TEXTS: AtomicBool = AtomicBool::new(false);
 
-/// Keeps the texts of failed calls and streams out of the log, the spans, the live page and the reports of this process.
+/// Keeps the texts of the errors of methods and streams out of the log, the spans, the live page and the reports of this process.
 ///
 /// Call it at the start of each program if these texts can contain personal data. The log still names the method, the kind of the
 /// error and the worker where it began, and callers still get the error.
@@ -40,15 +54,29 @@ pub(crate) fn of_program(error: impl fmt::Display) -> String {
     if HIDES_ERROR_TEXTS.load(Relaxed) { HIDDEN.to_owned() } else { without_values(shorten(error)) }
 }
 
+/// Returns the text of an error of serde in a result.
+pub(crate) fn of_codec(error: impl fmt::Display) -> String {
+    keep_names("the value does not fit its type", &shorten(error), Quoted::Result)
+}
+
 impl Status {
     /// Returns the message for a log, a span or a report. Not part of the API.
     #[doc(hidden)]
     pub fn error_text(&self) -> String {
         match self.reason() {
-            // A layer can quote the token that it has rejected.
-            Reason::Unauthenticated => "the caller has no valid token or client certificate".to_owned(),
-            _ => of_program(self.message()),
+            Reason::Unauthenticated => NO_CREDENTIALS.to_owned(),
+            // Streams and layers use these reasons.
+            Reason::StreamAborted
+            | Reason::Unspecified
+            | Reason::PermissionDenied
+            | Reason::QuotaExceeded => of_program(self.message()),
+            _ => without_values(shorten(self.message())),
         }
+    }
+
+    /// Returns the message of a failed stream, for which the program can use any reason.
+    pub(crate) fn stream_error_text(&self) -> String {
+        if HIDES_ERROR_TEXTS.load(Relaxed) { HIDDEN.to_owned() } else { self.error_text() }
     }
 }
 
@@ -70,13 +98,31 @@ pub(crate) fn shorten(value: impl fmt::Display) -> String {
 }
 
 fn without_values(text: String) -> String {
-    let ends = BEFORE_VALUES.iter().filter_map(|words| Some(text.find(words)? + words.len()));
-    let Some((start, details)) = ends.min().map(|end| text.split_at(end)) else { return text };
+    let found = BEFORE_VALUES.into_iter().filter_map(|(words, quoted)| {
+        let mut ends = text.match_indices(words).map(|(start, _)| start + words.len());
+        Some((
+            ends.find(|end| !words.ends_with("of ") || text[*end..].starts_with(char::is_numeric))?,
+            quoted,
+        ))
+    });
+    let Some((end, quoted)) = found.min_by_key(|(end, _)| *end) else { return text };
 
-    // The name of a missing field comes from the type.
-    match details.split_once(": missing field `").and_then(|(_, rest)| rest.split_once('`')) {
-        Some((field, _)) => format!("{start}: missing field `{field}`"),
-        None => format!("{start} (the caller gets the details; compare the types of both ends)"),
+    let (start, details) = text.split_at(end);
+    keep_names(start.trim_end_matches(" of ").trim_end_matches(": "), details, quoted)
+}
+
+fn keep_names(start: &str, details: &str, quoted: Quoted) -> String {
+    let name_after = |words| Some(details.split_once(words)?.1.split_once('`')?.0);
+    let is_word = |name: &&str| name.chars().all(|character| character.is_alphabetic() || character == '_');
+
+    // These names come from a type. A caller can send any text as a variant.
+    match (quoted, name_after("missing field `"), name_after("unknown variant `").filter(is_word)) {
+        (Quoted::Token, ..) => format!("{start}: {NO_CREDENTIALS}"),
+        (_, Some(field), _) => format!("{start}: missing field `{field}`"),
+        (Quoted::Result, _, Some(variant)) => format!("{start}: unknown variant `{variant}`"),
+        _ => format!(
+            "{start} (the details can quote values, and are left out); compare the types of both versions"
+        ),
     }
 }
 
@@ -91,6 +137,14 @@ mod tests {
 
         assert!(!text("invalid type: string \"4242\"").contains("4242"));
         assert_eq!(text("missing field `zip`"), "Shop/pay: cannot decode the arguments: missing field `zip`");
+    }
+
+    #[test]
+    fn a_similar_message_of_the_program_stays_whole_but_not_a_passed_on_rejection() {
+        let own = "cannot decode the response of the bank: connection reset";
+
+        assert_eq!(without_values(own.to_owned()), own);
+        assert!(!without_values("unauthenticated: Shop/pay: unknown token 4242".to_owned()).contains("4242"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Access rules: which clients may call which methods. They are checked before the arguments are decoded.
 
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, Status, trace_state::TRACE_STATE},
     call::Context,
     transport::{Identity, IdentityPattern, InvalidIdentityPattern},
 };
@@ -100,8 +100,9 @@ impl AccessRules {
     /// A rule for `*` is not enough: programs write it for their customers, without thinking of the reports.
     pub(super) fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
         let Some(caller) = call.identity() else {
-            // A layer can check a token without setting an identity.
-            return self.is_unsecured_loopback && call.metadata().get("authorization").is_none();
+            // A layer can check a token in any metadata, without setting an identity.
+            let is_own = |name: &str| name.starts_with("proxy-rpcnet-") || name == TRACE_STATE;
+            return self.is_unsecured_loopback && call.metadata().iter().all(|(name, _)| is_own(name));
         };
 
         self.rules.iter().any(|rule| rule.methods != MethodPattern::All && rule.matches(method))

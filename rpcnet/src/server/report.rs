@@ -6,7 +6,7 @@ use super::{
     drain::ServerHandle,
     full_limits::{FullLimit, find_full_limits},
 };
-use crate::{call::Context, telemetry::errors::RecentError};
+use crate::{call::Context, telemetry::errors::ErrorSample};
 
 #[doc(hidden)]
 impl ServerHandle {
@@ -16,7 +16,7 @@ impl ServerHandle {
     }
 
     /// Returns the last errors of each method that has any.
-    pub fn recent_errors(&self) -> BTreeMap<String, Vec<RecentError>> {
+    pub fn recent_errors(&self) -> BTreeMap<String, Vec<ErrorSample>> {
         let Some(server) = self.dispatcher() else { return BTreeMap::new() };
 
         let errors = server.router.routes().map(|route| (route.name.to_string(), route.errors.recent()));

@@ -20,6 +20,9 @@ use crate::{
 /// later by the delay of the request.
 const TIMED_OUT_SHARE: f64 = 0.9;
 
+/// The most by which that end can precede the deadline. A client can drop a long stream in its last minutes.
+const TIMED_OUT_MARGIN_MAX: Duration = Duration::from_secs(1);
+
 /// The time from which a cancelled call is logged, because its client can have a timeout of its own. Hedges cancel shorter calls.
 const SLOW_CANCELLATION: Duration = Duration::from_secs(1);
 
@@ -207,8 +210,10 @@ fn with_result(key: Key, result: Result<&Response, &Status>) -> Key {
 
 fn outcome_of_drop(started_at: Instant, deadline: Option<std::time::Instant>) -> Outcome {
     let timeout = deadline.map(|deadline| deadline - started_at.into_std());
-    let has_timed_out =
-        timeout.is_some_and(|timeout| started_at.elapsed() >= timeout.mul_f64(TIMED_OUT_SHARE));
+    let has_timed_out = timeout.is_some_and(|timeout| {
+        started_at.elapsed()
+            >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
+    });
 
     if has_timed_out { TIMED_OUT } else { CANCELLED }
 }

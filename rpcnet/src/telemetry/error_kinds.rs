@@ -11,17 +11,24 @@ use crate::base::{MethodId, Reason, log_limit::REPEAT_INTERVAL};
 /// The maximum number of kinds of a method. A peer can select a part of a kind.
 const KINDS_MAX: usize = 64;
 
-/// The number of words at the start of a text that are compared.
+/// The number of words at the end of a text that are compared.
 const WORDS_MAX: usize = 32;
 
 /// The maximum number of lines per kind and interval that resemble a new text at least this much.
-const LINES_MAX: [(Likeness, usize); 4] =
-    [(Likeness::Equal, 1), (Likeness::OtherNumbers, 2), (Likeness::HalfOfWords, 4), (Likeness::Unrelated, 8)];
+const LINES_MAX: [(Likeness, usize); 5] = [
+    (Likeness::Equal, 1),
+    (Likeness::OtherNumbers, 2),
+    (Likeness::SameEnd, 3),
+    (Likeness::HalfOfWords, 5),
+    (Likeness::Unrelated, 8),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
     Unrelated,
     HalfOfWords,
+    /// Half of the words, including the last one. The root cause is at the end of a text.
+    SameEnd,
     OtherNumbers,
     Equal,
 }
@@ -51,7 +58,7 @@ struct Entry {
     lines: Vec<(Instant, Wording)>,
 }
 
-/// The hashes of a text, and of its words without digits.
+/// The hashes of a text, and of its words without digits, the last word first.
 #[derive(Debug)]
 pub(super) struct Wording {
     text: MethodId,
@@ -110,7 +117,7 @@ impl Entry {
 
 impl Wording {
     pub(super) fn of(text: &str) -> Self {
-        let words = text.split([' ', '"', '(', ')', ':', ',', '=']);
+        let words = text.rsplit([' ', '"', '(', ')', ':', ',', '=']);
         let words = words.filter(|word| !word.is_empty() && !word.bytes().any(|byte| byte.is_ascii_digit()));
 
         Self {
@@ -127,7 +134,7 @@ impl Wording {
         } else if self.words == other.words {
             Likeness::OtherNumbers
         } else if 2 * shared() >= self.words.len().max(other.words.len()) {
-            Likeness::HalfOfWords
+            if self.words.first() == other.words.first() { Likeness::SameEnd } else { Likeness::HalfOfWords }
         } else {
             Likeness::Unrelated
         }
@@ -152,7 +159,8 @@ mod tests {
         for (frequent, lines, rare) in [
             ("HTTP 404", 1, ("Other", "HTTP 500")),
             ("cannot save order NUMBER: sold out", 2, ("Other", "cannot save order 7: deadlock")),
-            ("NAME has no account", 4, ("Other", "the disk is full")),
+            ("cannot load user NAME: not found", 3, ("Other", "cannot load user bob: deadlock")),
+            ("no such user: NAME", 5, ("Other", "the disk is full")),
             ("NAME", 8, ("Database", "deadlock")),
         ] {
             let (mut kinds, now) = (ErrorKinds::default(), Instant::now());

@@ -19,7 +19,7 @@ use crate::{
     call::{Context, MethodName, Response},
     descriptor::{MethodLayout, PrintedError},
     schema::Schema,
-    transport::Identity,
+    transport::{Identity, Peer},
     wire::truncate_text,
 };
 
@@ -43,7 +43,7 @@ pub(crate) struct MethodErrors {
 /// One of the last errors of a method.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct RecentError {
+pub struct ErrorSample {
     /// The outcome in the metrics, such as `APP_ERROR`.
     pub code: String,
     /// The text in the log.
@@ -56,11 +56,11 @@ impl MethodErrors {
     }
 
     /// Returns the last error of each kind, the newest first.
-    pub(crate) fn recent(&self) -> Vec<RecentError> {
+    pub(crate) fn recent(&self) -> Vec<ErrorSample> {
         let kinds = self.kinds.lock();
         let texts = kinds.last_texts().take(REPORTED_ERRORS_MAX);
         texts
-            .map(|(outcome, text)| RecentError { code: outcome.name().to_owned(), text: text.to_owned() })
+            .map(|(outcome, text)| ErrorSample { code: outcome.name().to_owned(), text: text.to_owned() })
             .collect()
     }
 
@@ -143,7 +143,8 @@ impl MethodErrors {
 
     /// Returns the text of a status, and the result of [`ErrorKinds::add`].
     fn add_status(&self, outcome: Outcome, status: &Status) -> Option<(String, u64)> {
-        let error = status.error_text();
+        let error =
+            if outcome == Outcome::StreamError { status.stream_error_text() } else { status.error_text() };
         let suppressed =
             self.add(Kind { reason: Some(status.reason()), ..Kind::new(outcome) }, &error, &error)?;
         Some((error, suppressed))
@@ -168,6 +169,16 @@ impl Default for MethodErrors {
     }
 }
 
+/// Logs a call that a connection has rejected before it has reached a method.
+#[cold]
+pub(crate) fn handle_rejected_on_arrival(peer: Peer, status: &Status) {
+    if status.reason() != Reason::Draining
+        && let Some(suppressed) = peer.line_due("rejected arrival", status.message())
+    {
+        warn!(target: TARGET, %peer, error = ?status.error_text(), suppressed, "the server rejected a call on arrival");
+    }
+}
+
 /// Returns whether the errors of a method are part of a protocol, such as the refusal of a node that is leaving.
 fn is_protocol_method(method: &str) -> bool {
     is_own_method(method) || [Schema::METHOD, "RegistryFeed/follow"].contains(&method)
@@ -187,7 +198,7 @@ pub(crate) fn handle_received(method: MethodId, source: &str) {
 
 /// Records that a call of this process has failed, after all its attempts. Without a status, its server has logged the error.
 #[cold]
-pub(super) fn handle_sent_call(id: Option<MethodId>, method: &str, status: Option<&Status>) {
+pub(crate) fn handle_sent_call(id: Option<MethodId>, method: &str, status: Option<&Status>) {
     if let Some(context) = Context::current() {
         let mut extras = context.response_extras();
         let received = extras.attempt_source.take_if(|(called, _)| Some(*called) == id);
@@ -197,21 +208,21 @@ pub(super) fn handle_sent_call(id: Option<MethodId>, method: &str, status: Optio
 
     // The program can discard or replace the error, and no server may have seen the call.
     if let Some(status) = status {
-        log_at_client("an outgoing call failed", method, status);
+        log_at_client("an outgoing call failed", method, status, Status::error_text);
     }
 }
 
 #[cold]
 pub(super) fn handle_received_stream(method: &str, status: &Status) {
-    log_at_client("a received stream failed", method, status);
+    log_at_client("a received stream failed", method, status, Status::stream_error_text);
 }
 
-fn log_at_client(event: &'static str, method: &str, status: &Status) {
+fn log_at_client(event: &'static str, method: &str, status: &Status, text: fn(&Status) -> String) {
     let reason = status.reason();
 
     if !is_protocol_method(method)
         && let Some(suppressed) = warning_due(event, &format!("{method} {reason:?}"))
     {
-        warn!(target: TARGET, method, code = status.code().name(), error = ?status.error_text(), suppressed, "{event}");
+        warn!(target: TARGET, method, code = status.code().name(), error = ?text(status), suppressed, "{event}");
     }
 }

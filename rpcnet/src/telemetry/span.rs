@@ -197,7 +197,11 @@ impl CallSpan {
         response.items = Some(items.on_abort(move |status| {
             if let Some(status) = status.filter(|status| super::is_stream_failure(status)) {
                 let mut span = Self::new("internal", &method, Some(&method), None, || parent);
-                span.record_status(Outcome::StreamError.name(), Executed::Yes, Some(&status.error_text()));
+                span.record_status(
+                    Outcome::StreamError.name(),
+                    Executed::Yes,
+                    Some(&status.stream_error_text()),
+                );
             }
         }));
     }

@@ -48,7 +48,8 @@ async fn run_worker(settings: AppBuilder) -> rpcnet::Result<()> {
 
     let mut app = settings.tag("role", "compute").bind().await?.service(ComputeServer::new(ComputeService));
     if is_secured {
-        app = app.allow("*", CALLERS).allow("rpcnet/*", CALLERS.into_iter().chain([WORKERS]));
+        // A rule for `rpcnet/*` would also give each caller the errors of the others.
+        app = app.allow("*", CALLERS.into_iter().chain([WORKERS])).allow("Compute/*", CALLERS);
     }
 
     let rpc = app.server().expect("`bind` starts a server").local_addr();

@@ -4,6 +4,7 @@ use std::error::Error;
 
 use rpcnet::{
     Executed, Reason, Status,
+    layer::TraceLayer,
     metrics::{Side, call_durations},
 };
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,12 @@ impl Shop for ShopClient<ResilientClient> {
 }
 
 async fn start() -> (RunningApp, ResilientClient, ShopClient<ResilientClient>) {
-    let app = TestNetwork::new().app(1, &[]).bind().await.unwrap();
+    let app = TestNetwork::new()
+        .app(1, &[])
+        .with_server(|server| server.layer(TraceLayer::new()))
+        .bind()
+        .await
+        .unwrap();
     let (client, shop) = (app.client(), ShopClient::new(app.client()));
     (RunningApp::start(app.service(ShopServer::new(shop.clone()))).await, client, shop)
 }

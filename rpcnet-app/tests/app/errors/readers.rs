@@ -67,7 +67,7 @@ async fn with_tls_only_a_rule_that_names_the_reports_gives_their_texts() {
         // The port forwards this request with the identity of its node.
         let asking = "proxy-rpcnet-error-texts: 1\r\n";
         let report = secrets.https(&broken.http, Some("clients"), "POST /rpcnet/status\nnull", asking).await;
-        assert!(!report.contains(TEXT), "{report}");
+        assert!(report.contains("Credit/grant") && !report.contains(TEXT), "{report}");
     }
 }
 

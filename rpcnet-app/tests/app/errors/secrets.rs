@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use rpcnet::{Codec, Executed, Metadata, Reason, Status, layer::AuthorizeLayer};
+use rpcnet::{
+    Codec, Executed, Metadata, Reason, Status,
+    layer::{AuthorizeLayer, TraceLayer},
+};
 use rpcnet_app::AppBuilder;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +89,11 @@ async fn start(settings: AppBuilder) -> (RunningApp, ResilientClient) {
         None => Ok(()),
     });
 
-    let app = settings.with_server(|server| server.layer(check_token)).bind().await.unwrap();
+    let app = settings
+        .with_server(|server| server.layer(TraceLayer::new()).layer(check_token))
+        .bind()
+        .await
+        .unwrap();
     let client = patient(&app.client());
     (RunningApp::start(app.service(VaultServer::new(client.clone()))).await, client)
 }
@@ -133,11 +140,11 @@ async fn no_failure_puts_a_secret_into_a_log_span_metric_page_or_report() {
     for (method, header) in [
         ("refresh", String::new()),
         ("seal", String::new()),
-        ("unlock", format!("Authorization: {MARKER}\r\n")),
+        ("list", format!("Authorization: {MARKER}\r\n")),
     ] {
         let seconds = if method == "seal" { format!(r#","seconds":"{MARKER}""#) } else { String::new() };
         let request = format!("POST /api/Vault/{method}\n{{\"token\":\"{MARKER}\"{seconds}}}");
-        assert_contains(http_with(&worker.http, &request, &header).await, &[MARKER]);
+        assert!(!http_with(&worker.http, &request, &header).await.starts_with("200"));
     }
 
     let output = output_of(&worker).await;

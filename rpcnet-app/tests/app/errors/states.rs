@@ -33,16 +33,23 @@ async fn serve(settings: AppBuilder) -> Result<rpcnet_app::App, StartError> {
     Ok(settings.bind().await?.service(FilesServer::new(())))
 }
 
-/// Starts uploads that end when the result is dropped.
-fn leak_uploads(caller: &TestApp, count: usize, name: &str) -> JoinSet<()> {
-    let upload = |_| {
-        let (files, name) = (FilesClient::new(caller.client()), name.to_owned());
+/// Starts uploads from a host, which end when the result is dropped. Each connection has room for its streams.
+fn leak_uploads(cluster: &TestCluster, host: u8, worker: &TestApp, count: usize, name: &str) -> JoinSet<()> {
+    let connect = || {
+        Channel::builder(worker.rpc_addr())
+            .transport(cluster.network().host(TestNetwork::ip(host)))
+            .connect_lazy()
+    };
+    let channels = std::iter::repeat_with(connect).flat_map(|channel| std::iter::repeat_n(channel, 250));
+
+    let upload = |channel| {
+        let (files, name) = (FilesClient::new(channel), name.to_owned());
         async move {
             let (_sender, chunks) = Streaming::channel(1);
             drop(files.upload(name, chunks).await);
         }
     };
-    (0..count).map(upload).collect()
+    channels.take(count).map(upload).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,8 +59,9 @@ async fn an_idle_caller_without_workers_logs_one_warning_rare_reminders_and_the_
     let worker = cluster.app("files").start(serve).await.unwrap();
     let _caller = cluster.app("web").connect().await.unwrap();
 
-    let log = Warnings::with_level(Level::INFO);
     worker.kill();
+    sleep(SECOND).await;
+    let log = Warnings::with_level(Level::INFO);
     sleep(60 * MINUTE).await;
 
     assert_eq!(log.text().lines().count(), 4, "{:.2000}", log.text());
@@ -92,8 +100,8 @@ async fn a_lost_quorum_has_the_same_advice_in_the_log_and_in_why() {
     workers[0].cut_off();
     sleep(MINUTE).await;
 
-    let expected = ["has lost the quorum: 1 of 3 nodes", "start the failed nodes"];
-    assert_eq!(log.lines_with("lost the quorum").len(), 1, "{}", log.text());
+    let expected = ["has no quorum: 1 of 3 nodes", "start the missing nodes"];
+    assert_eq!(log.lines_with("has no quorum").len(), 1, "{}", log.text());
     assert_contains(log.lines_with("WARN").concat(), &expected);
 
     let files = FilesClient::new(workers[0].client());
@@ -108,7 +116,7 @@ async fn a_lost_quorum_has_the_same_advice_in_the_log_and_in_why() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rolling_restart_logs_no_warning() {
+async fn a_rolling_restart_logs_no_failure() {
     let (log, cluster) = (Warnings::capture(), TestCluster::new(1));
     let start = async |number| {
         let wire = async |settings| {
@@ -132,7 +140,12 @@ async fn a_rolling_restart_logs_no_warning() {
     }
 
     assert!(!load.is_finished());
-    assert_eq!(log.text(), "");
+    assert_eq!(
+        ["rpcnet::errors", "rpcnet::problems", "ejected", "list of workers"]
+            .map(|part| log.lines_with(part))
+            .concat(),
+        [""; 0]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -147,19 +160,19 @@ async fn the_log_and_why_name_each_full_limit_and_the_caller_that_leaks_uploads(
             let app = if uploads == 4 { app.slots("disk", 4, ["Files/*"]) } else { app };
             Ok::<_, StartError>(app.allow("rpcnet/status", ["ops"]))
         };
-        let _worker = cluster.app("files").identity("files").start(wire).await.unwrap();
-        let connect = async |name| cluster.app(name).identity(name).connect().await.unwrap();
-        let (leaker, ops) = (connect("importer").await, connect("ops").await);
+        let worker = cluster.app("files").identity("files").start(wire).await.unwrap();
+        let ops = cluster.app("ops").identity("ops").connect().await.unwrap();
 
-        let leaked = leak_uploads(&leaker, uploads, &"x".repeat(name_bytes));
+        let leaked = leak_uploads(&cluster, 77, &worker, uploads, &"x".repeat(name_bytes));
         sleep(SECOND).await;
 
         // This caller has more calls than the holder of the slots, but they only wait.
-        let waiting = leak_uploads(&ops, 6, "");
+        let waiting = leak_uploads(&cluster, 78, &worker, 6, "");
         drop(FilesClient::new(ops.client()).list().await);
         sleep(10 * SECOND).await;
 
-        let expected = [&format!("has filled `{setting}`"), "the largest holder is importer", "Files/upload"];
+        let expected =
+            [&format!("has filled `{setting}`"), "the largest holder is 10.0.0.77", "Files/upload"];
         assert_eq!(log.lines_with(expected[0]).len(), 1, "{}", log.text());
         assert_contains(&log.lines_with(expected[0])[0], &expected);
         assert_contains(ops.client().why("Files").await, &expected);

@@ -177,7 +177,7 @@ async fn a_worker_that_returns_errors_loses_only_that_method_and_is_named_everyw
     assert!((4..=8).contains(&failed), "{failed} calls failed");
     assert!(count(&run_calls(&client, 100, ship).await, Some(1)) > 10, "the other method stays");
 
-    let error = r#"{"NoDatabase":{"host":"db-7"}}"#;
+    let error = r#"NoDatabase { host: "db-7" }"#;
     assert_eq!(log.count(&["WARN", "worker ejected", "worker-1", "Stock/get", "db-7"]), 1);
 
     let dashboard = health_dashboard(&workers.registry);

@@ -15,27 +15,35 @@ const WARNING_DELAY: Duration = Duration::from_secs(3);
 pub(super) struct Outage {
     /// The last error of each configured address.
     errors: BTreeMap<String, Status>,
+    description: Option<Arc<str>>,
     fault: LastingFault,
 }
 
 impl Outage {
     pub(super) fn new() -> Self {
-        Self { errors: BTreeMap::new(), fault: LastingFault::default().starting_after(WARNING_DELAY) }
+        Self {
+            errors: BTreeMap::new(),
+            description: None,
+            fault: LastingFault::default().starting_after(WARNING_DELAY),
+        }
     }
 
     /// Records the failure of a configured address. Returns the description of the outage if it has changed.
     pub(super) fn handle_failure(&mut self, address: &Address, error: &Status) -> Option<Arc<str>> {
-        let previous = self.errors.insert(address.to_string(), error.clone());
-        let describe = || connect_error(&self.errors).message().replace('\n', "; ");
+        self.errors.insert(address.to_string(), error.clone());
+        let description: Arc<str> = describe_each(&self.errors).join("; ").into();
 
         if let Some(seconds) = self.fault.handle_failure(Instant::now().into_std()) {
-            tracing::warn!(seconds, error = ?describe(), "no node provides the list of workers; calls use the last list");
+            tracing::warn!(seconds, error = ?description, "no node provides the list of workers; calls use the last list");
         }
-        previous.is_none_or(|previous| previous.message() != error.message()).then(|| describe().into())
+
+        let previous = self.description.replace(Arc::clone(&description));
+        Some(description).filter(|description| previous.as_ref() != Some(description))
     }
 
     pub(super) fn handle_list(&mut self, address: &Address) {
         self.errors.clear();
+        self.description = None;
 
         if let Some(seconds) = self.fault.handle_success(Instant::now().into_std()) {
             tracing::info!(%address, seconds, "a node provides the list of workers again");
@@ -79,12 +87,15 @@ fn advice_for_failure(error: &Status) -> &'static str {
     }
 }
 
-pub(super) fn connect_error(errors: &BTreeMap<String, Status>) -> Status {
+fn describe_each(errors: &BTreeMap<String, Status>) -> Vec<String> {
     let describe = |(address, error): (&String, &Status)| {
         let advice = advice_for_rejection(error).unwrap_or_else(|| advice_for_failure(error));
         format!("cannot get the list of workers from {address}: {}. {advice}", error.message())
     };
+    errors.iter().map(describe).collect()
+}
 
+pub(super) fn connect_error(errors: &BTreeMap<String, Status>) -> Status {
     let reason = errors.values().next().map_or(Reason::ConnectFailed, Status::reason);
-    Status::new(reason, Executed::No, Vec::from_iter(errors.iter().map(describe)).join("\n"))
+    Status::new(reason, Executed::No, describe_each(errors).join("\n"))
 }

@@ -13,8 +13,8 @@ impl LostQuorum {
         let Self { visible, needed, total } = self;
         Problem::warning(
             "quorum_lost",
-            format!("has lost the quorum: {visible} of {total} nodes are reachable, and {needed} are needed"),
-            "start the failed nodes or repair the network, as `rpcnet members` shows; until then, `quorum_gate` rejects writes, and \
+            format!("has no quorum: {visible} of {total} nodes are reachable, and {needed} are needed"),
+            "start the missing nodes or repair the network, as `rpcnet members` shows; until then, `quorum_gate` rejects writes, and \
              there is no leader",
         )
     }

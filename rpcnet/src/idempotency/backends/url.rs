@@ -98,11 +98,12 @@ impl<'a> StoreUrl<'a> {
         format!("{base}{separator}{}{}", self.parameters.join("&"), self.fragment)
     }
 
-    /// Returns the decoded name and the encoded text of each parameter that was not taken.
+    /// Returns the name and the encoded text of each parameter that was not taken. The name is the one that the driver reads.
     pub fn parameters(&self) -> impl Iterator<Item = (String, &'a str)> {
-        self.parameters
-            .iter()
-            .filter_map(|text| Some((form_urlencoded::parse(text.as_bytes()).next()?.0.into_owned(), *text)))
+        self.parameters.iter().filter_map(|text| {
+            let on_one_line = text.replace(['\n', '\r', '\t'], "");
+            Some((form_urlencoded::parse(on_one_line.as_bytes()).next()?.0.into_owned(), *text))
+        })
     }
 
     /// Logs each remaining parameter that the driver does not read. Call it only for a valid URL: in another one, a name can be
@@ -123,10 +124,10 @@ impl<'a> StoreUrl<'a> {
 
         // A `?` in the password moves its rest, and the `@` after it, into the parameters.
         let may_be_password = [self.query, self.fragment].iter().any(|text| text.contains('@'));
-        let names = self.parameters.iter().filter_map(|parameter| Some(parameter.split_once('=')?.0));
+        let names = self.parameters().filter(|(_, text)| text.contains('=')).map(|(name, _)| name);
 
         for name in names.filter(|name| !is_read_by_driver(name)) {
-            let parameter = if may_be_password { "unknown" } else { name };
+            let parameter = if may_be_password { "unknown" } else { &name };
             tracing::warn!(
                 parameter,
                 settings = ?self.known_names,

@@ -127,7 +127,7 @@ impl Context {
         let unreadable = |error| {
             fail(
                 statuses::step_failed(name, "has a value that does not fit its type in JSON"),
-                error_text::of_program(format_args!("cannot decode the response: {error}")),
+                error_text::of_codec(error),
             )
         };
 

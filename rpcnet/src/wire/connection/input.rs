@@ -180,6 +180,7 @@ impl Connection {
             InboundAction::Run(call) => self.outputs.push_back(ConnectionOutput::CallReceived(call)),
             InboundAction::Reject(id, status) => {
                 trace!(call = ?id, status = %Printable(&status), "inbound call rejected");
+                self.last_rejection = Some(status.clone());
                 self.send_error(id, status);
             }
             InboundAction::Cancel(id) => self.outputs.push_back(ConnectionOutput::CallCancelled(id)),

@@ -71,6 +71,8 @@ pub(crate) struct Connection {
     has_received: bool,
     /// The arrival of the last call of the peer, or the start of the connection.
     pub(crate) last_call_at: Instant,
+    /// The last call of the peer that was rejected on arrival, until the server takes it for its log.
+    pub(crate) last_rejection: Option<Status>,
     /// The last ping without a reply. Earlier pings need no reply of their own.
     pending_pong: Option<StreamId>,
     /// The last ping that has arrived while calls were held back.
@@ -142,6 +144,7 @@ impl Connection {
             bulk: None,
             has_received: false,
             last_call_at: now,
+            last_rejection: None,
             pending_pong: None,
             held_ping: None,
             is_peer_reading: false,

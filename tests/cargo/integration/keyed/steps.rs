@@ -586,7 +586,7 @@ async fn a_handler_cannot_ignore_a_step_without_a_response() {
             assert!(ctx.step("other card", |id| payments.charge(id, 2)).await.is_err());
 
             let commit = ClaimedRecord::from_context(&ctx, &TestStore::new("shop"));
-            assert!(commit.unwrap_err().to_string().contains("has no response"));
+            assert!(commit.unwrap_err().to_string().contains("has returned an error"));
             Ok(())
         });
     assert_needs_retry(shop.place(ID).await);

@@ -263,7 +263,7 @@ async fn an_error_of_the_method_at_a_continuation_ends_the_stream() {
     test.serving().kill();
     let status = read_error(events).await;
     let expected =
-        r#"Feed/follow: cannot resume the stream: the method returned an error: "the event is too old""#;
+        "Feed/follow: cannot resume the stream: the method returned an error: the event is too old";
     assert_eq!((status.reason(), status.message()), (Reason::StreamAborted, expected));
 }
 
