@@ -64,9 +64,11 @@ async fn with_tls_only_a_rule_that_names_the_reports_gives_their_texts() {
         assert_contains(&answer, &["APP_ERROR", if gets_texts { TEXT } else { "rpcnet/*" }]);
         assert_eq!(answer.contains(TEXT), gets_texts, "{answer}");
 
-        // The port forwards this request with the identity of its node.
+        // A gateway forwards the request of its anonymous client with its own identity.
+        let gateway = rpcnet_http::HttpServer::builder().allow_anonymous().bind(ANY_PORT).await.unwrap();
+        gateway.set_client(&client);
         let asking = "proxy-rpcnet-error-texts: 1\r\n";
-        let report = secrets.https(&broken.http, Some("clients"), "POST /rpcnet/status\nnull", asking).await;
+        let report = http_with(&gateway.local_addr().to_string(), "POST /rpcnet/status\nnull", asking).await;
         assert!(report.contains("Credit/grant") && !report.contains(TEXT), "{report}");
     }
 }

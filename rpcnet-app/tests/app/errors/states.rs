@@ -33,11 +33,22 @@ async fn serve(settings: AppBuilder) -> Result<rpcnet_app::App, StartError> {
     Ok(settings.bind().await?.service(FilesServer::new(())))
 }
 
-/// Starts uploads from a host, which end when the result is dropped. Each connection has room for its streams.
-fn leak_uploads(cluster: &TestCluster, host: u8, worker: &TestApp, count: usize, name: &str) -> JoinSet<()> {
+/// Starts uploads that end when the result is dropped. Each connection has room for its streams.
+fn leak_uploads(
+    cluster: &TestCluster,
+    caller: &str,
+    worker: &TestApp,
+    count: usize,
+    name: &str,
+) -> JoinSet<()> {
     let connect = || {
         Channel::builder(worker.rpc_addr())
-            .transport(cluster.network().host(TestNetwork::ip(host)))
+            .transport(
+                cluster
+                    .network()
+                    .host(TestNetwork::ip(77))
+                    .with_identity(Some(rpcnet::Identity::new(caller))),
+            )
             .connect_lazy()
     };
     let channels = std::iter::repeat_with(connect).flat_map(|channel| std::iter::repeat_n(channel, 250));
@@ -163,16 +174,19 @@ async fn the_log_and_why_name_each_full_limit_and_the_caller_that_leaks_uploads(
         let worker = cluster.app("files").identity("files").start(wire).await.unwrap();
         let ops = cluster.app("ops").identity("ops").connect().await.unwrap();
 
-        let leaked = leak_uploads(&cluster, 77, &worker, uploads, &"x".repeat(name_bytes));
+        let leaked = leak_uploads(&cluster, "importer", &worker, uploads, &"x".repeat(name_bytes));
         sleep(SECOND).await;
 
         // This caller has more calls than the holder of the slots, but they only wait.
-        let waiting = leak_uploads(&cluster, 78, &worker, 6, "");
+        let waiting = leak_uploads(&cluster, "web", &worker, 6, "");
         drop(FilesClient::new(ops.client()).list().await);
         sleep(10 * SECOND).await;
 
-        let expected =
-            [&format!("has filled `{setting}`"), "the largest holder is 10.0.0.77", "Files/upload"];
+        let expected = [
+            &format!("has filled `{setting}`"),
+            "the largest holder is importer at 10.0.0.77",
+            "Files/upload",
+        ];
         assert_eq!(log.lines_with(expected[0]).len(), 1, "{}", log.text());
         assert_contains(&log.lines_with(expected[0])[0], &expected);
         assert_contains(ops.client().why("Files").await, &expected);
