@@ -138,18 +138,21 @@ impl ServedCall {
         key.method.take_if(|_| *errors.method == *metrics::OTHER_METHOD);
         key.is_replayed = context.request_id().is_some() && context.response_extras().is_replayed;
 
+        let elapsed = now - self.started_at;
+        let remaining = context.deadline().map(|deadline| deadline - now.into_std());
+
         // A handler that blocks its thread returns although its client has given up.
-        if result.is_ok() && context.deadline().is_some_and(|deadline| now.into_std() >= deadline) {
+        if result.is_ok() && remaining == Some(Duration::ZERO) {
             key.outcome = TIMED_OUT;
         }
-        metrics::record(key, &errors.method, || now - self.started_at);
+        metrics::record(key, &errors.method, || elapsed);
 
-        match result {
-            _ if key.outcome == TIMED_OUT => {
-                errors.handle_unanswered(TIMED_OUT, context, now - self.started_at);
-            }
-            Err(status) => errors.handle_status(context, status),
-            Ok(_) => {}
+        // The calls of a keyed handler do not inherit its deadline, so a successful one can be the cause of a timeout above it.
+        let is_slow = key.outcome == Outcome::Ok && remaining.is_some_and(|remaining| elapsed > remaining);
+        if is_slow || key.outcome == TIMED_OUT {
+            errors.handle_slow(key.outcome, context, elapsed);
+        } else if let Err(status) = result {
+            errors.handle_status(context, status);
         }
     }
 
@@ -188,7 +191,7 @@ impl ServedCall {
 
         // The duration of an upload depends on its client.
         if outcome == TIMED_OUT || elapsed >= SLOW_CANCELLATION && !self.context.head().items_follow {
-            errors.handle_unanswered(outcome, &self.context, elapsed);
+            errors.handle_slow(outcome, &self.context, elapsed);
         }
     }
 }

@@ -47,7 +47,6 @@ pub(super) struct Kind {
 #[derive(Debug, Default)]
 pub(super) struct ErrorKinds {
     entries: Vec<Entry>,
-    suppressed: u64,
 }
 
 #[derive(Debug)]
@@ -56,6 +55,7 @@ struct Entry {
     last_at: Instant,
     last_text: String,
     lines: Vec<(Instant, Wording)>,
+    suppressed: u64,
 }
 
 /// The hashes of a text, and of its words without digits, the last word first.
@@ -72,15 +72,10 @@ impl Kind {
 }
 
 impl ErrorKinds {
-    /// Records an error. If it must be logged, returns the number of errors that were left out since the last line.
+    /// Records an error. If it must be logged, returns the number of errors of its kind that were left out since the last line.
     pub(super) fn add(&mut self, now: Instant, kind: Kind, wording: Wording, text: &str) -> Option<u64> {
         self.entries.retain(|entry| now - entry.last_at < REPEAT_INTERVAL);
-
-        if self.entry(now, kind).is_some_and(|entry| entry.add(now, wording, text)) {
-            return Some(std::mem::take(&mut self.suppressed));
-        }
-        self.suppressed += 1;
-        None
+        self.entry(now, kind)?.add(now, wording, text)
     }
 
     /// Returns the last text of each kind, the newest first.
@@ -93,7 +88,13 @@ impl ErrorKinds {
             Some(index) => self.entries[index..].rotate_left(1),
             None if self.entries.len() >= KINDS_MAX => return None,
             None => {
-                self.entries.push(Entry { kind, last_at: now, last_text: String::new(), lines: Vec::new() });
+                self.entries.push(Entry {
+                    kind,
+                    last_at: now,
+                    last_text: String::new(),
+                    lines: Vec::new(),
+                    suppressed: 0,
+                });
             }
         }
         self.entries.last_mut()
@@ -101,7 +102,7 @@ impl ErrorKinds {
 }
 
 impl Entry {
-    fn add(&mut self, now: Instant, wording: Wording, text: &str) -> bool {
+    fn add(&mut self, now: Instant, wording: Wording, text: &str) -> Option<u64> {
         self.last_at = now;
         text.clone_into(&mut self.last_text);
         self.lines.retain(|(logged_at, _)| now - *logged_at < REPEAT_INTERVAL);
@@ -111,7 +112,8 @@ impl Entry {
         let is_due = LINES_MAX.into_iter().all(|(likeness, max)| count(likeness) < max);
 
         self.lines.extend(is_due.then_some((now, wording)));
-        is_due
+        self.suppressed += u64::from(!is_due);
+        is_due.then(|| std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -167,7 +169,8 @@ mod tests {
             let text = |n: usize| frequent.replace("NUMBER", &n.to_string()).replace("NAME", &"x".repeat(n));
 
             assert_eq!((1..=100).filter_map(|n| add(&mut kinds, now, "Other", &text(n))).count(), lines);
-            assert_eq!(add(&mut kinds, now, rare.0, rare.1), Some(100 - lines as u64), "{frequent}");
+            let suppressed = if rare.0 == "Other" { 100 - lines as u64 } else { 0 };
+            assert_eq!(add(&mut kinds, now, rare.0, rare.1), Some(suppressed), "{frequent}");
         }
     }
 

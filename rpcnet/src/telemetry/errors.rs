@@ -3,12 +3,12 @@
 //! The *source* of an error is the method and the worker where it began. It travels beside the error, in the head of the response.
 //! Programs, records and HTTP clients therefore never get it.
 
-use std::{fmt::Write, sync::OnceLock, time::Duration};
+use std::{sync::OnceLock, time::Duration};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{
     error_kinds::{ErrorKinds, Kind, Wording},
@@ -58,7 +58,8 @@ impl MethodErrors {
     /// Returns the last error of each kind, the newest first.
     pub(crate) fn recent(&self) -> Vec<ErrorSample> {
         let kinds = self.kinds.lock();
-        let texts = kinds.last_texts().take(REPORTED_ERRORS_MAX);
+        let texts =
+            kinds.last_texts().filter(|(outcome, _)| *outcome != Outcome::Ok).take(REPORTED_ERRORS_MAX);
         texts
             .map(|(outcome, text)| ErrorSample { code: outcome.name().to_owned(), text: text.to_owned() })
             .collect()
@@ -120,24 +121,30 @@ impl MethodErrors {
         }
     }
 
-    /// Logs a call that has timed out, or that its client has cancelled after a long wait.
+    /// Logs where a slow call has spent its time.
     #[cold]
-    pub(super) fn handle_unanswered(&self, outcome: Outcome, context: &Context, elapsed: Duration) {
+    pub(super) fn handle_slow(&self, outcome: Outcome, context: &Context, elapsed: Duration) {
         let slowest = context.nested_time().slowest().filter(|(_, time)| *time > elapsed / 2);
         let nested = slowest.map(|(method, _)| MethodId::from_name(method));
 
-        let mut error = format!("no response after {elapsed:.1?}");
-        if let Some((method, time)) = slowest {
-            let _ = write!(error, ", of which the handler waited {time:.1?} for {method}");
-        }
+        let time = match slowest {
+            Some((method, time)) => {
+                format!("{elapsed:.1?}, of which the handler waited {time:.1?} for {method}")
+            }
+            None => format!("{elapsed:.1?}"),
+        };
+        let error = format!("no response after {time}");
+        let Some(suppressed) = self.add(Kind { nested, ..Kind::new(outcome) }, "", &error) else { return };
 
-        if let Some(suppressed) = self.add(Kind { nested, ..Kind::new(outcome) }, "", &error) {
-            let event = if outcome == Outcome::Failed(Code::Cancelled) {
-                "a slow call was cancelled"
-            } else {
-                "a call timed out"
-            };
-            warn!(target: TARGET, method = &*self.method, ?error, suppressed, "{event}");
+        let method = &*self.method;
+        match outcome {
+            Outcome::Ok => {
+                info!(target: TARGET, method, ?time, suppressed, "a call succeeded, but used most of its timeout")
+            }
+            Outcome::Failed(Code::Cancelled) => {
+                warn!(target: TARGET, method, ?error, suppressed, "a slow call was cancelled")
+            }
+            _ => warn!(target: TARGET, method, ?error, suppressed, "a call timed out"),
         }
     }
 

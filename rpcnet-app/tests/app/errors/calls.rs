@@ -124,7 +124,7 @@ async fn a_failed_stream_is_logged_and_counted_but_not_a_complete_or_dropped_one
 async fn calls_that_wait_for_a_slow_dependency_cause_one_warning_with_both_methods() {
     // The second client has a timeout of its own.
     for (deadline, event) in [(5 * SECOND, "a call timed out"), (30 * SECOND, "a slow call was cancelled")] {
-        let (log, (_worker, _, shop)) = (Warnings::capture(), start().await);
+        let (log, (_worker, _, shop)) = (Warnings::with_level(tracing::Level::INFO), start().await);
         let shop = shop.with(CallOptions::new().timeout(deadline));
 
         let order =
@@ -134,7 +134,8 @@ async fn calls_that_wait_for_a_slow_dependency_cause_one_warning_with_both_metho
 
         let lines = log.lines_with(event);
         assert_eq!(lines.len(), 1, "{}", log.text());
-        assert_contains(&lines[0], &["Shop/order", "for Shop/convert"]);
+        assert_contains(&lines[0], &["WARN", "Shop/order", "for Shop/convert"]);
+        assert_contains(log.lines_with("used most of its timeout").concat(), &["Shop/convert", "6.0s"]);
     }
 }
 
