@@ -387,7 +387,8 @@ impl Driver {
             }
             MembershipOutput::SeedUnreachable { seed, failure, attempts, retry_in } => {
                 let name = self.seeds.display_name(seed);
-                let failed = SeedFailure { name: &name, addr: seed, failure, attempts, retry_in };
+                let has_peers = self.publisher.has_peers();
+                let failed = SeedFailure { name: &name, addr: seed, failure, attempts, retry_in, has_peers };
                 log_seed_failure(
                     &self.membership.local_node(),
                     &failed,

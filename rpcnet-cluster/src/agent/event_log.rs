@@ -13,6 +13,9 @@ use crate::{
 /// The time in which a new node waits for its first quorum without a warning. The other nodes can be starting too.
 pub(super) const FIRST_QUORUM_WAIT: Duration = Duration::from_secs(30);
 
+/// The failed attempts from which a node that has found its cluster warns about a seed. Each deployment stops the seeds for a moment.
+const SEED_ATTEMPTS_WITH_PEERS: u32 = 8;
+
 /// Logs an event: with `warn` if an operator may have to act, otherwise with `info` or `debug`.
 pub(super) fn log_event(event: &ClusterEvent) {
     match event {
@@ -101,12 +104,14 @@ pub(super) struct SeedFailure<'a> {
     pub(super) failure: StreamFailure,
     pub(super) attempts: u32,
     pub(super) retry_in: Duration,
+    /// Whether this node sees another one.
+    pub(super) has_peers: bool,
 }
 
 /// Logs a warning after 1, 2, 4, 8, … failed attempts, and other failures at debug level. Incompatible seeds have their own
 /// schedule, so that a new cause is logged at once.
 pub(super) fn log_seed_failure(local: &Node, failed: &SeedFailure<'_>, rejections: &RejectionLog) {
-    let &SeedFailure { name: seed, addr: seed_addr, failure, attempts, retry_in } = failed;
+    let &SeedFailure { name: seed, addr: seed_addr, failure, attempts, retry_in, has_peers } = failed;
     // Lists of seeds differ for a moment in each deployment.
     let is_due = attempts.is_power_of_two() && (attempts > 1 || failure != StreamFailure::OtherSeeds);
 
@@ -122,7 +127,7 @@ pub(super) fn log_seed_failure(local: &Node, failed: &SeedFailure<'_>, rejection
         );
     } else if failure.is_rejection() && !matches!(failure, StreamFailure::IdInUse { .. }) {
         rejections.record_seed(seed, seed_addr, failure);
-    } else if is_due {
+    } else if is_due && (!has_peers || attempts >= SEED_ATTEMPTS_WITH_PEERS) {
         tracing::warn!(seed, %failure, attempts, ?retry_in, "cannot reach seed; the node keeps running and retries");
     } else {
         tracing::debug!(seed, %failure, attempts, ?retry_in, "cannot reach seed");

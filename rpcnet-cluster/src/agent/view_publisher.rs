@@ -80,6 +80,10 @@ impl ViewPublisher {
         self.view.read(|nodes| nodes.values().cloned().collect())
     }
 
+    pub(super) fn has_peers(&self) -> bool {
+        self.view.read(|nodes| nodes.len() > 1)
+    }
+
     pub(super) fn node(&self, id: NodeId) -> Option<Node> {
         self.view.read(|nodes| nodes.get(&id).cloned())
     }

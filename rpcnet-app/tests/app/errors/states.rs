@@ -152,7 +152,7 @@ async fn a_rolling_restart_logs_no_failure() {
 
     assert!(!load.is_finished());
     assert_eq!(
-        ["rpcnet::errors", "rpcnet::problems", "ejected", "list of workers"]
+        ["rpcnet::errors", "rpcnet::problems", "ejected", "seed", "list of workers"]
             .map(|part| log.lines_with(part))
             .concat(),
         [""; 0]

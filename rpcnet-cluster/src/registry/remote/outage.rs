@@ -34,7 +34,7 @@ impl Outage {
         let description: Arc<str> = describe_each(&self.errors).join("; ").into();
 
         if let Some(seconds) = self.fault.handle_failure(Instant::now().into_std()) {
-            tracing::warn!(seconds, error = ?description, "no node provides the list of workers; calls use the last list");
+            tracing::warn!(seconds, error = ?description, "no node provides the list of workers; calls use the last list, if there is one");
         }
 
         let previous = self.description.replace(Arc::clone(&description));

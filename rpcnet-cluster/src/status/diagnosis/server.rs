@@ -248,7 +248,10 @@ pub(in crate::status) fn failing_method(
 
 /// Lists the last errors of a method with this outcome. They are sorted, so that their order is equal in each update.
 fn error_texts(method: &str, outcome: &str, server: &ServerStatus) -> Option<String> {
-    let errors = server.errors.as_ref()?.get(method)?.iter().filter(|error| error.code == outcome);
+    // `method` can be a list of methods with few calls.
+    let by_method = server.errors.as_ref()?;
+    let errors = method.split([',', ' ']).filter_map(|name| by_method.get(name)).flatten();
+    let errors = errors.filter(|error| error.code == outcome);
     let texts = BTreeSet::from_iter(errors.map(|error| error.text.as_str()));
 
     (!texts.is_empty()).then(|| Vec::from_iter(texts).join(" | "))
@@ -270,6 +273,9 @@ fn advice(outcome: &str, server: Option<&ServerStatus>, shows_errors: bool) -> &
         {
             FULL_STORE_FIX
         }
+        "RESOURCE_EXHAUSTED" if server.is_some_and(|server| !server.full_limits.is_empty()) => {
+            "check the largest holder of its full limit first; if that load is normal, add workers or raise the limit"
+        }
         "RESOURCE_EXHAUSTED" => "add workers, or raise the limit that the error of a call names",
         "DEADLINE_EXCEEDED" | "CANCELLED" => {
             "find out what its handler waits for, or raise the timeout; if the workers overload a shared database, set \
@@ -279,7 +285,7 @@ fn advice(outcome: &str, server: Option<&ServerStatus>, shows_errors: bool) -> &
         "INTERNAL" => "look for a panic in its log",
         _ if shows_errors => "remove the cause of this error; its log also has the rarer ones",
         _ if server.is_some_and(|server| server.errors.is_none()) => {
-            "read the error in its log; from release 0.2.4, it also appears here if `allow(\"rpcnet/*\", …)` lists the reader"
+            "read the error in its log; to see it here, list the reader in `allow(\"rpcnet/*\", …)`, and for the page in `allow_monitoring`"
         }
         _ => "read the error in its log, or with `rpcnet call --worker`",
     }

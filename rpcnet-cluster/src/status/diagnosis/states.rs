@@ -29,12 +29,13 @@ pub(in crate::status) fn full_limit(FullLimit { setting, used, max, holder, .. }
         None => "its log names the largest holder".to_owned(),
     };
 
-    Problem::warning(
-        "full_limit",
-        format!("has filled `{setting}` with {used} of {max}; {holder}"),
+    let fix = if setting == "queued_calls_max" {
+        "check the limit for which these calls wait"
+    } else {
         "check that this caller ends its calls and streams, and what their handlers wait for; if the load is normal, add workers or \
-         raise the limit",
-    )
+         raise the limit"
+    };
+    Problem::warning("full_limit", format!("has filled `{setting}` with {used} of {max}; {holder}"), fix)
 }
 
 pub(in crate::status) fn certificate_problem(seconds_left: i64) -> Option<Problem> {
