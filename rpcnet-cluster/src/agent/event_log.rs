@@ -108,7 +108,7 @@ pub(super) struct SeedFailure<'a> {
     pub(super) has_peers: bool,
 }
 
-/// Logs a warning after 1, 2, 4, 8, … failed attempts, and other failures at debug level. Incompatible seeds have their own
+/// Logs a warning after 1, 2, 4, 8, … failed attempts, but see [`SEED_ATTEMPTS_WITH_PEERS`]. Incompatible seeds have their own
 /// schedule, so that a new cause is logged at once.
 pub(super) fn log_seed_failure(local: &Node, failed: &SeedFailure<'_>, rejections: &RejectionLog) {
     let &SeedFailure { name: seed, addr: seed_addr, failure, attempts, retry_in, has_peers } = failed;

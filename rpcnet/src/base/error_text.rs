@@ -14,11 +14,15 @@ const HIDDEN: &str = "(hidden)";
 
 /// After these words, the messages of all releases can quote a value. They are found by their text, because a handler can include them
 /// in an error of its own. If they end with "of", a length follows.
-const BEFORE_VALUES: [(&str, Quoted); 8] = [
+const BEFORE_VALUES: [(&str, Quoted); 12] = [
     ("cannot decode the arguments of ", Quoted::Argument),
     ("incompatible method: ", Quoted::Argument),
     ("cannot convert a value for a server with another version: ", Quoted::Argument),
     ("cannot encode its position: ", Quoted::Argument),
+    ("cannot encode the arguments: ", Quoted::Argument),
+    ("cannot route by the argument", Quoted::Argument),
+    ("cannot encode the response: ", Quoted::Result),
+    ("cannot encode an item of the stream: ", Quoted::Result),
     ("cannot decode the response of ", Quoted::Result),
     ("cannot decode a stream item of ", Quoted::Result),
     ("cannot convert the recorded response for this client: ", Quoted::Result),
@@ -37,7 +41,7 @@ enum Quoted {
 
 static HIDES_ERROR_TEXTS: AtomicBool = AtomicBool::new(false);
 
-/// Keeps the texts of the errors of methods and streams out of the log, the spans, the live page and the reports of this process.
+/// Keeps the texts of the errors of methods, streams and layers out of the log, the spans, the live page and the reports of this process.
 ///
 /// Call it at the start of each program if these texts can contain personal data. The log still names the method, the kind of the
 /// error and the worker where it began, and callers still get the error.
@@ -65,12 +69,18 @@ impl Status {
     pub fn error_text(&self) -> String {
         match self.reason() {
             Reason::Unauthenticated => NO_CREDENTIALS.to_owned(),
-            // Streams and layers use these reasons.
-            Reason::StreamAborted
-            | Reason::Unspecified
-            | Reason::PermissionDenied
-            | Reason::QuotaExceeded => of_program(self.message()),
-            _ => without_values(shorten(self.message())),
+            // These describe a connection or a worker. The other reasons are also those of layers.
+            Reason::ConnectFailed
+            | Reason::ConnectionLost
+            | Reason::Draining
+            | Reason::DeadlineExceeded
+            | Reason::Panicked
+            | Reason::TooManyCalls
+            | Reason::MessageTooLarge
+            | Reason::UnknownMethod
+            | Reason::StoreUnavailable
+            | Reason::StepIncomplete => without_values(shorten(self.message())),
+            _ => of_program(self.message()),
         }
     }
 
@@ -121,7 +131,7 @@ fn keep_names(start: &str, details: &str, quoted: Quoted) -> String {
         (_, Some(field), _) => format!("{start}: missing field `{field}`"),
         (Quoted::Result, _, Some(variant)) => format!("{start}: unknown variant `{variant}`"),
         _ => format!(
-            "{start} (the details can quote values, and are left out); compare the types of both versions"
+            "{start} (the details can quote values, and are left out); check the types and their versions"
         ),
     }
 }

@@ -148,7 +148,9 @@ impl ServedCall {
         metrics::record(key, &errors.method, || elapsed);
 
         // The calls of a keyed handler do not inherit its deadline, so a successful one can be the cause of a timeout above it.
-        let is_slow = key.outcome == Outcome::Ok && remaining.is_some_and(|remaining| elapsed > remaining);
+        let is_slow = key.outcome == Outcome::Ok
+            && !context.head().items_follow
+            && remaining.is_some_and(|remaining| elapsed > remaining);
         if is_slow || key.outcome == TIMED_OUT {
             errors.handle_slow(key.outcome, context, elapsed);
         } else if let Err(status) = result {

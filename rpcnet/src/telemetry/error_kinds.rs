@@ -43,7 +43,7 @@ pub(super) struct Kind {
     pub(super) nested: Option<MethodId>,
 }
 
-/// The kinds of the interval before the last error, the newest last.
+/// The kinds of one method, the newest last.
 #[derive(Debug, Default)]
 pub(super) struct ErrorKinds {
     entries: Vec<Entry>,
@@ -74,13 +74,20 @@ impl Kind {
 impl ErrorKinds {
     /// Records an error. If it must be logged, returns the number of errors of its kind that were left out since the last line.
     pub(super) fn add(&mut self, now: Instant, kind: Kind, wording: Wording, text: &str) -> Option<u64> {
-        self.entries.retain(|entry| now - entry.last_at < REPEAT_INTERVAL);
+        if self.entries.len() >= KINDS_MAX {
+            self.entries.retain(|entry| now - entry.last_at < REPEAT_INTERVAL);
+        }
         self.entry(now, kind)?.add(now, wording, text)
     }
 
-    /// Returns the last text of each kind, the newest first.
+    /// Returns the last text of each kind in the interval before the last error, the newest first.
     pub(super) fn last_texts(&self) -> impl Iterator<Item = (Outcome, &str)> {
-        self.entries.iter().rev().map(|entry| (entry.kind.outcome, &*entry.last_text))
+        let errors = || self.entries.iter().rev().filter(|entry| entry.kind.outcome != Outcome::Ok);
+        let last_at = errors().next().map(|entry| entry.last_at);
+
+        errors()
+            .filter(move |entry| last_at < Some(entry.last_at + REPEAT_INTERVAL))
+            .map(|entry| (entry.kind.outcome, &*entry.last_text))
     }
 
     fn entry(&mut self, now: Instant, kind: Kind) -> Option<&mut Entry> {
@@ -172,6 +179,14 @@ mod tests {
             let suppressed = if rare.0 == "Other" { 100 - lines as u64 } else { 0 };
             assert_eq!(add(&mut kinds, now, rare.0, rare.1), Some(suppressed), "{frequent}");
         }
+    }
+
+    #[test]
+    fn the_line_after_a_pause_counts_the_errors_of_the_last_burst() {
+        let (mut kinds, start) = (ErrorKinds::default(), Instant::now());
+        let lines = [0, 0, 0, 6]
+            .map(|intervals| add(&mut kinds, start + intervals * REPEAT_INTERVAL, "Database", "deadlock"));
+        assert_eq!(lines, [Some(0), None, None, Some(2)]);
     }
 
     #[test]

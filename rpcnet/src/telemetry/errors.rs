@@ -58,8 +58,7 @@ impl MethodErrors {
     /// Returns the last error of each kind, the newest first.
     pub(crate) fn recent(&self) -> Vec<ErrorSample> {
         let kinds = self.kinds.lock();
-        let texts =
-            kinds.last_texts().filter(|(outcome, _)| *outcome != Outcome::Ok).take(REPORTED_ERRORS_MAX);
+        let texts = kinds.last_texts().take(REPORTED_ERRORS_MAX);
         texts
             .map(|(outcome, text)| ErrorSample { code: outcome.name().to_owned(), text: text.to_owned() })
             .collect()
@@ -139,10 +138,10 @@ impl MethodErrors {
         let method = &*self.method;
         match outcome {
             Outcome::Ok => {
-                info!(target: TARGET, method, ?time, suppressed, "a call succeeded, but used most of its timeout")
+                info!(target: TARGET, method, ?time, suppressed, "a call succeeded, but used most of its timeout");
             }
             Outcome::Failed(Code::Cancelled) => {
-                warn!(target: TARGET, method, ?error, suppressed, "a slow call was cancelled")
+                warn!(target: TARGET, method, ?error, suppressed, "a slow call was cancelled");
             }
             _ => warn!(target: TARGET, method, ?error, suppressed, "a call timed out"),
         }

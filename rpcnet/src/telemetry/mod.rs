@@ -6,14 +6,18 @@ pub(crate) mod errors;
 pub mod metrics;
 pub(crate) mod span;
 
-use crate::base::{FULL, HandoverNote, Reason, Status};
+use crate::base::{Code, FULL, HandoverNote, Reason, Status};
 
 /// Returns whether a status is only a step in the handover of a request id or in the search for a free worker. Its call goes on.
 fn is_intermediate(status: &Status) -> bool {
     HandoverNote::of(status).is_some() || status.reason() == FULL
 }
 
-/// Returns whether the error of a stream is a fault. A draining server ends streams so that they continue on another one.
+/// Returns whether the error of a stream is a fault. A server also ends a stream so that it continues on another server, or with a
+/// fresh token.
 fn is_stream_failure(status: &Status) -> bool {
-    status.reason() != Reason::Draining
+    !matches!(
+        (status.reason(), status.code()),
+        (Reason::Draining, _) | (Reason::Unauthenticated, Code::Unavailable)
+    )
 }

@@ -48,7 +48,7 @@ async fn run_worker(settings: AppBuilder) -> rpcnet::Result<()> {
 
     let mut app = settings.tag("role", "compute").bind().await?.service(ComputeServer::new(ComputeService));
     if is_secured {
-        // A rule for `rpcnet/*` would also give each caller the errors of the others.
+        // A rule for `rpcnet/*` would also give each caller the errors of other callers.
         app = app.allow("*", CALLERS.into_iter().chain([WORKERS])).allow("Compute/*", CALLERS);
     }
 

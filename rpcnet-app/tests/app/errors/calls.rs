@@ -46,6 +46,17 @@ trait Shop {
         Ok(items)
     }
 
+    async fn follow(&self) -> rpcnet::Result<Streaming<u8>> {
+        let (sender, items) = Streaming::channel(1);
+        sender.fail(Status::with_code(
+            rpcnet::Code::Unavailable,
+            Reason::Unauthenticated,
+            Executed::Yes,
+            "expired",
+        ));
+        Ok(items)
+    }
+
     async fn save(&self) -> rpcnet::Result<()> {
         Err(SaveError(std::io::Error::other("the disk is full")).into())
     }
@@ -118,6 +129,14 @@ async fn a_failed_stream_is_logged_and_counted_but_not_a_complete_or_dropped_one
 
     let answer = why_during(&client, "Shop/export", async || read(true).await).await;
     assert_contains(answer, &["fails 100 % of the calls to Shop/export"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_ends_for_a_fresh_token_has_not_failed() {
+    let (log, (_worker, _, shop)) = (Warnings::capture(), start().await);
+
+    shop.follow().await.unwrap().next().await.unwrap().unwrap_err();
+    assert_eq!(log.lines_with("Shop/follow"), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

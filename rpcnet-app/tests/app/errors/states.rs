@@ -22,6 +22,11 @@ trait Files {
         Ok(())
     }
 
+    #[rpc(keyed)]
+    async fn copy(&self) -> rpcnet::Result<()> {
+        Ok(())
+    }
+
     async fn delete(&self) -> rpcnet::Result<()> {
         Ok(())
     }
@@ -129,18 +134,13 @@ async fn a_lost_quorum_has_the_same_advice_in_the_log_and_in_why() {
 #[tokio::test(start_paused = true)]
 async fn a_rolling_restart_logs_no_failure() {
     let (log, cluster) = (Warnings::capture(), TestCluster::new(1));
-    let start = async |number| {
-        let wire = async |settings| {
-            Ok::<_, StartError>(serve(settings).await?.service(InventoryServer::new(Stock(1))))
-        };
-        cluster.app(&format!("stock-{number}")).start(wire).await.unwrap()
-    };
+    let start = async |number| cluster.app(&format!("files-{number}")).start(serve).await.unwrap();
     let mut workers = vec![start(1).await, start(2).await];
     let caller = cluster.app("web").connect().await.unwrap();
 
-    let stock = InventoryClient::new(caller.client());
+    let files = FilesClient::new(caller.client());
     let load = tokio::spawn(async move {
-        while stock.reserve(Uuid::new_v4()).await.is_ok() {
+        while files.copy().await.is_ok() {
             sleep(SECOND / 20).await;
         }
     });

@@ -230,6 +230,9 @@ impl Connection {
         }
         for expired in self.inbound_calls.expire(now) {
             trace!(call = ?expired.id, status = %expired.status, "inbound call ended: deadline exceeded");
+            if !expired.was_running {
+                self.last_rejection = Some(expired.status.clone());
+            }
             if expired.response_sent {
                 self.outbox.send_stream_end(expired.id, Err(expired.status));
             } else {
