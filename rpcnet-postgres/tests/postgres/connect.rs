@@ -26,15 +26,16 @@ async fn invalid_urls_and_settings_are_rejected_without_repeating_the_url() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("postgres://bank:hunter2@localhost/bank?host={}", folder.path().display());
 
-    for invalid in [
-        "",
-        "hunter2",
-        &url.replace("postgres:", "mysql:"),
-        &format!("{url}&sslmode=hunter2"),
-        &url.replace("2@", "2/x@"),
+    let form = "use a URL like postgres://";
+    for (invalid, advice) in [
+        ("", form),
+        ("hunter2", form),
+        (&url.replace("postgres:", "mysql:"), form),
+        (&format!("{url}&sslmode=hunter2"), "`sslmode`"),
+        (&url.replace("2@", "2/x@"), "in the password"),
     ] {
         let message = connect_error(invalid, patient_settings()).await;
-        assert!(message.contains("use a URL like postgres://"), "{invalid}: {message}");
+        assert!(message.contains(advice), "{invalid}: {message}");
     }
     assert!(connect_error(&url, patient_settings()).await.contains("connection to PostgreSQL failed"));
 
