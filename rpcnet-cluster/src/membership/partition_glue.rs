@@ -121,6 +121,9 @@ pub(super) fn evaluate(
             None
         },
         visible_members: &visible_members,
+        member_at: &|addr| {
+            table.visible_records().find(|record| record.profile.addr == addr).map(|record| record.id)
+        },
     };
 
     let was_on_quorum_side = partitions.is_on_quorum_side();

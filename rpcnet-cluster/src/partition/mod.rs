@@ -24,6 +24,7 @@
 
 mod baseline;
 mod count;
+mod departure;
 mod exclusion;
 mod loss;
 mod peer_reports;
@@ -226,7 +227,7 @@ impl PartitionDetector {
             self.baseline.last_change = Some(now);
         }
         self.merge_after_late_news(now, view);
-        self.complete_shutdowns(now, view);
+        self.declare_departures(now, view);
         match self.split.take() {
             Some(split) => self.update_split(now, split, view, rng),
             None if !self.baseline.is_formed => self.form_baseline(now, started, view),

@@ -2,7 +2,7 @@
 //!
 //! They could also run on the other side of a partition, and be its majority. Three rules keep the quorum on one side:
 //!
-//! * A staying node declares that the missing members have left only if **all** of them were leaving.
+//! * A staying node declares that the missing members have left only if **all** of them were leaving or have ended; see `departure`.
 //! * A leaving node that misses a member holds the quorum only while it reaches a *witness*: a staying process that it knew before
 //!   its announcement. The other side then misses that witness, so the first rule does not apply there.
 //! * The other side does not miss the replacements of leaving nodes, because it has never met them. If a staying node goes silent, they
@@ -11,9 +11,9 @@
 //!
 //! Nodes of earlier releases make no such announcement, so they always count as staying.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::collections::BTreeSet;
 
-use super::{MemberChange, PartitionDetector, PartitionOutput, STABLE_AFTER, ViewSnapshot, elapsed_since};
+use super::{MemberChange, PartitionDetector};
 use crate::base::{NodeId, NodeState};
 
 impl PartitionDetector {
@@ -87,26 +87,5 @@ impl PartitionDetector {
 
         let misses_members = self.baseline.has_losses() || self.baseline.has_unresponsive();
         misses_members && !witnesses.iter().any(|&id| self.baseline.is_responsive(id))
-    }
-
-    /// Declares that the missing members have left, if all of them were leaving. Gossip then removes them from all baselines, also
-    /// from those of earlier releases.
-    pub(super) fn complete_shutdowns(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
-        let baseline = &mut self.baseline;
-        let may_decide = baseline.is_formed
-            && self.witnesses.is_none()
-            && !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
-        let knows_all_losses = baseline.last_change.is_none_or(|at| elapsed_since(now, at) >= STABLE_AFTER)
-            && baseline.suspect_count() == 0
-            && !baseline.has_unresponsive()
-            && self.peer_reports.are_fresh(now, view.observed);
-        let were_all_leaving = baseline.lost.values().all(|member| member.is_leaving)
-            && baseline.lost_newcomers.values().all(|member| member.is_leaving || member.had_just_joined);
-
-        if may_decide && knows_all_losses && were_all_leaving {
-            let newcomers = baseline.lost_newcomers.extract_if(.., |_, member| member.is_leaving);
-            let left = std::mem::take(&mut baseline.lost).into_iter().chain(newcomers);
-            self.outputs.extend(left.map(|(id, _)| PartitionOutput::MarkLeft(id)));
-        }
     }
 }

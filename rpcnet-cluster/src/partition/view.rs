@@ -23,6 +23,8 @@ pub(crate) struct ViewSnapshot<'a> {
     pub(crate) contacted_at: Option<Instant>,
     /// Returns all visible members and whether each one counts for the quorum. Iterates over the member table.
     pub(crate) visible_members: &'a dyn Fn() -> Vec<(NodeId, bool)>,
+    /// Returns a visible member with this gossip address. Iterates over the member table.
+    pub(crate) member_at: &'a dyn Fn(SocketAddr) -> Option<NodeId>,
 }
 
 /// An action for the membership.

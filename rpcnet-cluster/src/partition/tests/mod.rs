@@ -108,6 +108,7 @@ impl TestDetector {
                 unresponsive: &unresponsive,
                 contacted_at: (!self.without_contact).then_some(self.now),
                 visible_members: &visible_members,
+                member_at: &|_| None,
             };
             if self.detector.is_due(self.now, false, !unresponsive.is_empty()) {
                 self.detector.evaluate(self.now, &view, &mut Rng::with_seed(1));

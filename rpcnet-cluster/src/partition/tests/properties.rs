@@ -229,6 +229,7 @@ impl TestSide {
             unresponsive: &[],
             contacted_at: Some(now),
             visible_members: &visible_members,
+            member_at: &|_| None,
         };
         self.detector.evaluate(now, &view, &mut Rng::with_seed(1));
         while let Some(output) = self.detector.poll_output() {

@@ -23,6 +23,10 @@ impl<C: ProtocolCore> Simulation<C> {
             ScriptAction::RestartAtNewAddress(nodes) => {
                 self.for_each_node(nodes, Self::restart_at_new_address);
             }
+            ScriptAction::StartAtAddressOf { node, predecessor } => {
+                self.counts.restarts += 1;
+                self.start_process(*node, self.addr_of(*predecessor));
+            }
             ScriptAction::Crash(nodes) if nodes.len() > 1 => {
                 self.partitions.excuse_reports();
                 self.for_each_node(nodes, |simulation, node| {

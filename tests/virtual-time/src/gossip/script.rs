@@ -38,6 +38,13 @@ pub enum ScriptAction {
     Start(Vec<u32>),
     /// Restarts processes at addresses that were never used before.
     RestartAtNewAddress(Vec<u32>),
+    /// Starts a node at the address of another one, whose process has ended.
+    StartAtAddressOf {
+        /// The new node.
+        node: u32,
+        /// The previous owner of the address.
+        predecessor: u32,
+    },
     /// Stops hosts. They do not respond any more.
     Crash(Vec<u32>),
     /// Ends processes. Their hosts refuse connections.

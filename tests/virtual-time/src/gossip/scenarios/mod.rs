@@ -5,6 +5,7 @@ mod chaos;
 mod churn;
 mod duplicate_id;
 mod failures;
+mod new_ids;
 mod platforms;
 mod splits;
 mod unhealthy_nodes;
@@ -18,7 +19,8 @@ use super::script::{Script, ScriptAction};
 pub struct SimulationConfig {
     /// The name of the scenario, one of [`SCENARIOS`].
     pub scenario: String,
-    /// The number of nodes. Required, except for `chaos`, `chaos-groups` and `killed-drains`, which derive 3 to 15 nodes from the seed.
+    /// The number of nodes. Required, except for the kinds of `chaos`, `killed-drains` and those that start with `replaced`. They
+    /// derive 3 to 15 nodes from the seed.
     pub node_count: Option<usize>,
     /// The seed for all random choices.
     pub seed: u64,
@@ -64,6 +66,15 @@ pub const SCENARIOS: [(&str, &str); 34] = [
     ("reused-addresses", "processes of two clusters with one name restart at each other's addresses"),
     ("chaos", "a minute of random faults of all kinds, then a recovery"),
     ("chaos-groups", "like chaos, but each split separates a group instead of one node"),
+    (
+        "chaos-new-ids",
+        "like chaos, but each restarted process has a new id, and may get the address of another one",
+    ),
+    ("replaced", "at least half of the nodes are killed, and restart with new ids at the same addresses"),
+    (
+        "replaced-in-split",
+        "nodes of a majority are killed one by one, and new nodes of the minority get their addresses",
+    ),
 ];
 
 /// Builds the script of a scenario.
@@ -75,7 +86,10 @@ pub const SCENARIOS: [(&str, &str); 34] = [
 pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
     let nodes = match (config.node_count, config.scenario.as_str()) {
         (Some(nodes), _) => nodes,
-        (None, "chaos" | "chaos-groups" | "killed-drains") => 3 + (config.seed % 13) as usize,
+        (
+            None,
+            "chaos" | "chaos-groups" | "chaos-new-ids" | "killed-drains" | "replaced" | "replaced-in-split",
+        ) => 3 + (config.seed % 13) as usize,
         (None, _) => return Err("the number of nodes is missing: set --nodes".into()),
     };
     if !(2..=1 << 20).contains(&nodes) {
@@ -123,6 +137,9 @@ pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
         "reused-addresses" => platforms::reused_addresses(nodes, loss, &mut rng),
         "chaos" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfOneNode),
         "chaos-groups" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfGroups),
+        "chaos-new-ids" => new_ids::chaos_with_new_ids(nodes, loss, &mut rng),
+        "replaced" => new_ids::replaced(nodes, loss, &mut rng),
+        "replaced-in-split" => new_ids::replaced_in_split(nodes, loss, &mut rng),
         other => return Err(format!("unknown scenario `{other}`")),
     };
     Ok(script)
