@@ -144,7 +144,10 @@ groups:
           summary: The {{ $labels.store }} store of {{ $labels.instance }} needs a higher {{ $labels.limit }}; the log has the value
 
       - alert: RpcNetCertificateExpiring
-        expr: rpc_certificate_expiry_timestamp_seconds{job=~"rpcnet.*"} - time() < 7 * 86400
+        # The renewal is overdue in the last fifth of the lifetime, and at most for a week. Release 0.2.3 lacks the second metric.
+        expr: >
+          rpc_certificate_expiry_timestamp_seconds{job=~"rpcnet.*"} - time() < 7 * 86400
+          unless rpc_certificate_renewal_timestamp_seconds{job=~"rpcnet.*"} > time()
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -152,9 +152,10 @@ async fn serve_connection(
     accepted.stream =
         Box::new(WatchedStream { stream: accepted.stream, connection: Arc::clone(&connection) });
     if let Some(tls) = tls {
+        let distrusted = Arc::clone(&connection);
         accepted = tokio::select! {
             biased;
-            established = Box::pin(tls.handshake(accepted)) => match established {
+            established = Box::pin(tls.handshake(accepted, move || distrusted.close())) => match established {
                 Some(established) => established,
                 None => return,
             },

@@ -16,7 +16,7 @@ use rpcnet::{
     Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
     private::text::Printable,
-    transport::tls::certificate_expiries,
+    transport::tls::{Expiry, certificate_expiries},
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
@@ -136,13 +136,25 @@ impl Exposition {
     }
 
     fn certificates(&mut self) {
-        let name = "rpc_certificate_expiry_timestamp_seconds";
-        self.describe(name, "gauge", "time at which a certificate of this process expires");
+        let expiries = certificate_expiries();
+        let mut timestamps = |name, help, time: fn(&Expiry) -> SystemTime| {
+            self.describe(name, "gauge", help);
+            for (identity, expiry) in &expiries {
+                let seconds = time(expiry).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+                self.sample(name, &[("identity", identity.as_ref().map_or("", Identity::as_str))], seconds);
+            }
+        };
 
-        for (identity, expires_at) in certificate_expiries() {
-            let seconds = expires_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            self.sample(name, &[("identity", identity.as_ref().map_or("", Identity::as_str))], seconds);
-        }
+        timestamps(
+            "rpc_certificate_expiry_timestamp_seconds",
+            "time at which a certificate of this process expires",
+            |expiry| expiry.expires_at,
+        );
+        timestamps(
+            "rpc_certificate_renewal_timestamp_seconds",
+            "time from which the renewal of a certificate is overdue",
+            |expiry| expiry.renew_by,
+        );
     }
 
     fn server(&mut self, load: &ServerLoad) {

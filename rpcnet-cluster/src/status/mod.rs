@@ -299,6 +299,9 @@ pub struct ServerStatus {
     pub lost_quorum: Option<LostQuorum>,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
+    /// Whether a certificate is in the last part of its lifetime. `None` for releases before 0.2.4.
+    #[serde(default)]
+    pub is_renewal_overdue: Option<bool>,
 }
 
 /// A quorum with too few reachable nodes. [`Quorum`](crate::Quorum) describes the fields.
@@ -405,21 +408,23 @@ impl ServerStatus {
 
     /// Reads the part of the state that a process without a server has too.
     pub fn without_server() -> Self {
+        let (expires_at, renew_by) = first_certificate_expiry().unzip();
         Self {
             sent: CallCounts::sent(),
-            certificate_seconds_left: certificate_seconds_left(),
+            certificate_seconds_left: expires_at.map(seconds_until),
+            is_renewal_overdue: renew_by.map(|time| time <= SystemTime::now()),
             ..Self::default()
         }
     }
 }
 
-fn certificate_seconds_left() -> Option<i64> {
-    first_certificate_expiry().map(seconds_until)
-}
-
-fn first_certificate_expiry() -> Option<SystemTime> {
+/// Returns the earliest expiry, and the earliest time at which a renewal is overdue.
+fn first_certificate_expiry() -> Option<(SystemTime, SystemTime)> {
     #[cfg(feature = "tls")]
-    return rpcnet::transport::tls::certificate_expiries().into_values().min();
+    return rpcnet::transport::tls::certificate_expiries()
+        .into_values()
+        .reduce(rpcnet::transport::tls::Expiry::earliest)
+        .map(|expiry| (expiry.expires_at, expiry.renew_by));
     #[cfg(not(feature = "tls"))]
     None
 }

@@ -11,10 +11,7 @@ use rpcnet::{
     private::{LastingFault, text::Printable},
 };
 
-use super::{
-    Problem, certificate_seconds_left,
-    diagnosis::states::{certificate_problem, full_limit},
-};
+use super::{Problem, diagnosis::states::full_limit};
 
 /// The target of the events. Applications name it in their filters, so it must not change.
 const TARGET: &str = "rpcnet::problems";
@@ -69,10 +66,5 @@ pub(crate) async fn log_server_problems(server: ServerHandle) {
 }
 
 fn server_problems(server: &ServerHandle) -> BTreeMap<String, Problem> {
-    let limits =
-        server.full_limits(true).into_iter().map(|limit| (limit.setting.clone(), full_limit(&limit)));
-
-    // An earlier warning would never end for certificates that are renewed each hour.
-    let expired = certificate_seconds_left().filter(|seconds| *seconds < 0).and_then(certificate_problem);
-    limits.chain(expired.map(|problem| ("certificate".to_owned(), problem))).collect()
+    server.full_limits(true).into_iter().map(|limit| (limit.setting.clone(), full_limit(&limit))).collect()
 }

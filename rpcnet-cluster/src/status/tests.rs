@@ -112,7 +112,7 @@ fn calls_to_unknown_methods_do_not_count_towards_the_failures_of_rare_methods() 
 }
 
 #[test]
-fn a_certificate_is_a_warning_in_its_last_week_and_then_an_error() {
+fn a_certificate_of_an_earlier_release_is_a_warning_in_its_last_week_and_then_an_error() {
     let severity = |days: i64| {
         let server =
             ServerStatus { certificate_seconds_left: Some(days * 86_400), ..ServerStatus::default() };

@@ -25,7 +25,7 @@ use tracing::{debug, trace};
 pub(crate) use self::queued_bytes::QueuedBytes;
 use crate::{
     base::WriteBatch,
-    transport::{BoxStream, buffered_io::BufferedIo},
+    transport::{BoxStream, Retire, buffered_io::BufferedIo},
     wire::{CloseReason, Connection, Role},
 };
 
@@ -331,6 +331,11 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             Poll::Ready(Ok(received)) => {
                 self.handle_read_buffer();
                 return Some(received);
+            }
+            Poll::Ready(Err(error)) if Retire::is_in(&error) => {
+                let mut state = self.shared.lock();
+                state.connection.retire(&error.to_string());
+                self.handler.handle_outputs(state);
             }
             Poll::Ready(Err(error)) => self.handle_transport_closed(Some(error)),
             Poll::Pending => return None,

@@ -127,6 +127,25 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 /// The byte stream of any transport.
 pub type BoxStream = Box<dyn ByteStream>;
 
+/// The error with which a read asks that the connection start no further calls. The stream still works afterwards.
+///
+/// An error passes through all transports that wrap the stream.
+#[derive(Debug, thiserror::Error)]
+#[error("the certificate of this connection is no longer trusted")]
+pub(crate) struct Retire;
+
+impl Retire {
+    pub(crate) fn is_in(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(<dyn std::error::Error + Send + Sync>::is::<Self>)
+    }
+}
+
+impl From<Retire> for io::Error {
+    fn from(retire: Retire) -> Self {
+        Self::new(io::ErrorKind::Interrupted, retire)
+    }
+}
+
 /// A boxed future, so that the transport can be chosen at run time.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

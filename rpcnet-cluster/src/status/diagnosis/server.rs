@@ -62,7 +62,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         problems.extend(server.lost_quorum.map(LostQuorum::problem));
         problems.extend(store_problem(server));
         problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
-        problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
+        problems.extend(certificate_problem(server));
     }
     problems
 }

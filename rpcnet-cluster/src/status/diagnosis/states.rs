@@ -3,10 +3,10 @@
 use rpcnet::private::{FullLimit, Holder};
 
 use super::Problem;
-use crate::status::LostQuorum;
+use crate::status::{LostQuorum, ServerStatus};
 
-/// The remaining validity below which a certificate is a problem. A week leaves time to renew it by hand.
-const CERTIFICATE_SECONDS_MIN: i64 = 7 * 86_400;
+/// The remaining validity below which a certificate of release 0.2.3 or earlier is a problem. Its report lacks the lifetime.
+const OLD_RELEASE_SECONDS_MIN: i64 = 7 * 86_400;
 
 impl LostQuorum {
     pub(crate) fn problem(self) -> Problem {
@@ -14,8 +14,8 @@ impl LostQuorum {
         Problem::warning(
             "quorum_lost",
             format!("has no quorum: {visible} of {total} nodes are reachable, and {needed} are needed"),
-            "start the missing nodes or repair the network, as `rpcnet members` shows; until then, `quorum_gate` rejects writes, and \
-             there is no leader",
+            "start the missing nodes or repair the network, as `rpcnet members` shows; if they cannot return at their addresses or \
+             with their ids, stop all nodes, and then start them; until then, `quorum_gate` rejects writes, and there is no leader",
         )
     }
 }
@@ -38,7 +38,10 @@ pub(in crate::status) fn full_limit(FullLimit { setting, used, max, holder, .. }
     Problem::warning("full_limit", format!("has filled `{setting}` with {used} of {max}; {holder}"), fix)
 }
 
-pub(in crate::status) fn certificate_problem(seconds_left: i64) -> Option<Problem> {
+pub(super) fn certificate_problem(server: &ServerStatus) -> Option<Problem> {
+    let seconds_left = server.certificate_seconds_left?;
+    let is_overdue = server.is_renewal_overdue.unwrap_or(seconds_left < OLD_RELEASE_SECONDS_MIN);
+
     let fix = "replace the files of the certificate; the process reloads them without a restart";
     let expires_in = |time| {
         Problem::warning("certificate_expiry", format!("has a certificate that expires in {time}"), fix)
@@ -46,8 +49,8 @@ pub(in crate::status) fn certificate_problem(seconds_left: i64) -> Option<Proble
 
     match seconds_left {
         ..0 => Some(Problem::error("certificate_expiry", "has an expired certificate", fix)),
+        _ if !is_overdue => None,
         0..7_200 => Some(expires_in(format!("{} min", seconds_left / 60))),
-        7_200..CERTIFICATE_SECONDS_MIN => Some(expires_in(format!("{} h", seconds_left / 3_600))),
-        _ => None,
+        7_200.. => Some(expires_in(format!("{} h", seconds_left / 3_600))),
     }
 }

@@ -29,16 +29,18 @@ pub(super) async fn connect(
     expected_server: Option<&Identity>,
 ) -> io::Result<BoxStream> {
     let addrs = to.resolve().await?;
+    let trust = quic.tls.watch_trust(webpki::KeyUsage::server_auth());
     let tls = quic.tls.client_handshake_config(to)?;
     let connect = |addr| handshake(Arc::clone(quic), addr, tls.clone(), to.clone());
     let (connection, endpoint) = connect_to_any(addrs, connect).await?;
-    certificate::check_server_identity(peer_certificates(&connection).as_deref(), expected_server)
+    let chain = peer_certificates(&connection);
+    certificate::check_server_identity(chain.as_deref(), expected_server)
         .map_err(|reason| error::connection_error(io::ErrorKind::PermissionDenied, to, reason))?;
     let (mut send, recv) = connection.open_bi().await.map_err(|error| error::explain(error, to))?;
     send.write_all(&[PREAMBLE]).await?;
     let endpoint = CountedEndpoint { endpoint, users: Arc::default() };
     let stream = QuicStream::new((send, recv), connection, endpoint, to.clone(), quic);
-    Ok(Box::new(stream))
+    Ok(trust.guard(stream, chain, to))
 }
 
 async fn handshake(

@@ -25,7 +25,7 @@ use crate::base::{log_limit::warning_due, text::Printable};
 use crate::transport::{
     AcceptedConnection, Address, Identity, Listener, Peer, QUEUED_CONNECTIONS_MAX,
     dual_stack::bind_udp,
-    tls::{certificate, handshakes::PendingHandshakes},
+    tls::{certificate, distrust::TrustWatch, handshakes::PendingHandshakes},
 };
 
 /// The delay before a failed socket is reopened. The connections of the old socket need this time to release the port.
@@ -166,6 +166,7 @@ impl QuicAcceptor {
 
     fn start_handshake(&mut self, incoming: Incoming, max: usize) {
         let peer = incoming.remote_address();
+        let trust = self.quic.tls.watch_trust(webpki::KeyUsage::client_auth());
         let mut config = self.server_config.clone();
         // The certificates may have been reloaded since the socket was opened.
         match crypto_config(&self.quic, &self.local_addr.into()) {
@@ -178,7 +179,7 @@ impl QuicAcceptor {
             }
         }
         let endpoint = self.endpoint.clone();
-        let handshake = handshake_with_timeout(incoming, config, endpoint, Arc::clone(&self.quic));
+        let handshake = handshake_with_timeout(incoming, config, trust, endpoint, Arc::clone(&self.quic));
         self.handshakes.spawn(max, handshake);
     }
 
@@ -248,6 +249,7 @@ fn crypto_config(quic: &QuicInner, at: &Address) -> io::Result<Arc<QuicServerCon
 async fn handshake_with_timeout(
     incoming: Incoming,
     config: ServerConfig,
+    trust: TrustWatch,
     endpoint: CountedEndpoint,
     quic: Arc<QuicInner>,
 ) -> Option<AcceptedConnection> {
@@ -255,9 +257,11 @@ async fn handshake_with_timeout(
     let result = tokio::time::timeout(timeout, perform_handshake(incoming, config)).await;
     match result.unwrap_or_else(|_| Err(handshake_timeout_error(peer, timeout))) {
         Ok(EstablishedConnection { streams, connection, identity }) => {
-            let subject = certificate::client_subject(peer_certificates(&connection).as_deref());
+            let chain = peer_certificates(&connection);
+            let subject = certificate::client_subject(chain.as_deref());
             let stream = QuicStream::new(streams, connection, endpoint, peer.into(), &quic);
-            Some(AcceptedConnection { identity, subject, ..AcceptedConnection::new(Box::new(stream), peer) })
+            let stream = trust.guard(stream, chain, peer);
+            Some(AcceptedConnection { identity, subject, ..AcceptedConnection::new(stream, peer) })
         }
         Err(error) => {
             if let Some(suppressed) = Peer::from(peer).line_due("failed QUIC handshake", &error) {

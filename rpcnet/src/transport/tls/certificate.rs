@@ -7,6 +7,9 @@ use rustls::pki_types::CertificateDer;
 
 use crate::transport::Identity;
 
+/// Part of the subject name of every certificate that was created for development.
+pub(super) const DEVELOPMENT_NAME: &str = "RpcNet development only";
+
 /// Returns the identity of a certificate: its URI, or its first DNS name that is not a wildcard. Several URIs are an error,
 /// which contains their number.
 pub(super) fn identity(certificate: &CertificateDer<'_>) -> Result<Option<Identity>, usize> {

@@ -121,7 +121,7 @@ fn describe_validity(since: SystemTime, until: SystemTime) -> String {
 }
 
 /// Formats a duration as a whole number of its largest suitable unit.
-fn format_duration(duration: Duration) -> String {
+pub(super) fn format_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -154,6 +154,7 @@ pub(in crate::transport) fn describe(error: &rustls::Error) -> (io::ErrorKind, S
             Certificate::UnknownIssuer => {
                 "the peer's certificate was not issued by one of the configured `roots`".into()
             }
+            Certificate::Revoked => "the peer's certificate is revoked by a list in the configured `roots`".into(),
             Certificate::Expired | Certificate::ExpiredContext { .. } => {
                 "the peer's certificate has expired: renew it, or correct the clock of this host".into()
             }
@@ -178,6 +179,7 @@ pub(in crate::transport) fn describe(error: &rustls::Error) -> (io::ErrorKind, S
                 "the peer rejected the local certificate as expired or not yet valid: renew it, or compare the clocks"
                     .into()
             }
+            Alert::CertificateRevoked => "the peer rejected the local certificate as revoked: issue a new one".into(),
             Alert::AccessDenied | Alert::BadCertificate | Alert::CertificateUnknown => {
                 format!("the peer rejected the local certificate ({alert:?})")
             }

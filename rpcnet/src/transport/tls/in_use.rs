@@ -3,12 +3,11 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
-    time::SystemTime,
 };
 
 use parking_lot::Mutex;
 
-use super::TlsInner;
+use super::{Expiry, TlsInner};
 use crate::transport::Identity;
 
 static IN_USE: Mutex<Vec<Weak<TlsInner>>> = Mutex::new(Vec::new());
@@ -21,15 +20,15 @@ pub(super) fn register(tls: &Arc<TlsInner>) {
 
 /// Returns the identities of the certificates that this process has loaded, each with its earliest expiry. For the other crates of
 /// RpcNet.
-pub fn certificate_expiries() -> BTreeMap<Option<Identity>, SystemTime> {
+pub fn certificate_expiries() -> BTreeMap<Option<Identity>, Expiry> {
     let mut expiries = BTreeMap::new();
 
     for tls in IN_USE.lock().iter().filter_map(Weak::upgrade) {
         let loaded = tls.loaded_config();
-        let Some(expires_at) = loaded.expires_at else { continue };
+        let Some(expiry) = loaded.expiry else { continue };
 
-        let earliest = expiries.entry(loaded.identity.clone()).or_insert(expires_at);
-        *earliest = expires_at.min(*earliest);
+        let earliest = expiries.entry(loaded.identity.clone()).or_insert(expiry);
+        *earliest = expiry.earliest(*earliest);
     }
     expiries
 }

@@ -15,8 +15,12 @@ use tokio::{
     task::JoinHandle,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use webpki::KeyUsage;
 
-use super::{TlsInner, certificate, error, handshakes::PendingHandshakes, stream::EncryptedStream};
+use super::{
+    TlsInner, certificate, distrust::RetireHook, error, handshakes::PendingHandshakes,
+    stream::EncryptedStream,
+};
 use crate::base::text::Printable;
 use crate::transport::{
     AcceptedConnection, Address, BoxStream, Identity, Listener, Peer, QUEUED_CONNECTIONS_MAX,
@@ -85,7 +89,7 @@ async fn run_accept_loop(
             established = handshakes.join_next() => Ok(established),
             accepted = poll_fn(|cx| poll_shared_listener(&listener, cx)) => match accepted {
                 Ok(accepted) => {
-                    handshakes.spawn(tls.settings.handshakes_max, handshake_with_timeout(accepted, Arc::clone(&tls)));
+                    handshakes.spawn(tls.settings.handshakes_max, handshake_with_timeout(accepted, Arc::clone(&tls), None));
                     continue;
                 }
                 Err(error) => Err(error),
@@ -101,6 +105,7 @@ async fn run_accept_loop(
 pub(super) async fn handshake_with_timeout(
     accepted: AcceptedConnection,
     tls: Arc<TlsInner>,
+    retire: Option<RetireHook>,
 ) -> Option<AcceptedConnection> {
     let AcceptedConnection { stream, peer, .. } = accepted;
     let timeout = tls.settings.handshake_timeout;
@@ -110,7 +115,7 @@ pub(super) async fn handshake_with_timeout(
     let mut has_received = false;
     let handshake = async {
         has_received = !stream.fill_buf().await?.is_empty();
-        perform_handshake(stream, peer, &tls).await
+        perform_handshake(stream, peer, &tls, retire).await
     };
 
     let result = tokio::time::timeout(timeout, handshake).await;
@@ -134,7 +139,11 @@ async fn perform_handshake(
     stream: BufReader<BoxStream>,
     peer: Peer,
     tls: &TlsInner,
+    retire: Option<RetireHook>,
 ) -> io::Result<AcceptedConnection> {
+    let mut trust = tls.watch_trust(KeyUsage::client_auth());
+    trust.retire = retire;
+
     let config = tls
         .loaded_config()
         .server_config
@@ -148,8 +157,9 @@ async fn perform_handshake(
         }
     };
     let identity = client_identity(&stream, peer, tls)?;
-    let subject = certificate::client_subject(stream.get_ref().1.peer_certificates());
-    let stream = Box::new(EncryptedStream::new(stream, peer));
+    let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+    let subject = certificate::client_subject(chain.as_deref());
+    let stream = trust.guard(EncryptedStream::new(stream, peer), chain, peer);
     Ok(AcceptedConnection { identity, subject, ..AcceptedConnection::new(stream, peer) })
 }
 

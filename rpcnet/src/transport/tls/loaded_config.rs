@@ -3,23 +3,27 @@
 use std::{sync::Arc, time::SystemTime};
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
+    CertificateError, ClientConfig, ServerConfig,
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::CryptoProvider,
-    pki_types::CertificateDer,
+    pki_types::{CertificateDer, UnixTime},
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
     version::TLS13,
 };
+use webpki::KeyUsage;
 
 use super::{
     builder::TlsSettings,
-    certificate,
+    certificate::{self, DEVELOPMENT_NAME},
     error::TlsError,
+    expiry::Expiry,
     pem::{Pem, PemText},
+    revocation::UnlessRevoked,
+    trust::Trust,
     verify::IdentityVerifier,
 };
-use crate::transport::Identity;
+use crate::{base::log_limit::warning_due, transport::Identity};
 
 /// The ALPN protocol name (RFC 7301). Both sides require it, so that they never take a connection for one of another
 /// protocol.
@@ -37,7 +41,7 @@ pub(super) struct PemSources {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct PemContents {
     certificate_and_key: Option<(PemText, PemText)>,
-    roots: Option<PemText>,
+    pub(super) roots: Option<PemText>,
 }
 
 /// The configuration for new handshakes, replaced as a whole when certificates change.
@@ -56,7 +60,9 @@ pub(super) struct LoadedConfig {
     /// The identity of the local certificate.
     pub(super) identity: Option<Identity>,
     /// The earliest expiry in the local certificate chain.
-    pub(super) expires_at: Option<SystemTime>,
+    pub(super) expiry: Option<Expiry>,
+    /// `None` without roots.
+    pub(super) trust: Option<Arc<Trust>>,
     /// Whether the local certificate or one of the roots was created for development.
     pub(super) is_development: bool,
 }
@@ -81,13 +87,14 @@ impl PemSources {
 struct LocalCertificate {
     certified_key: Arc<CertifiedKey>,
     identity: Option<Identity>,
-    expires_at: SystemTime,
+    expiry: Expiry,
     is_development: bool,
 }
 
 impl LoadedConfig {
     pub(super) fn new(
         contents: &PemContents,
+        previous: Option<&Self>,
         settings: &TlsSettings,
         provider: &Arc<CryptoProvider>,
         now: SystemTime,
@@ -97,12 +104,14 @@ impl LoadedConfig {
             .as_ref()
             .map(|(chain, key)| LocalCertificate::new(chain, key, provider, now))
             .transpose()?;
-        let roots = contents.roots.as_ref().map(parse_roots).transpose()?;
+        let previous = previous.and_then(|previous| previous.trust.as_deref());
+        let parse = |text| Trust::parse(text, previous, provider.signature_verification_algorithms);
+        let trust = contents.roots.as_ref().map(parse).transpose()?.map(Arc::new);
+
         let is_development = local.as_ref().is_some_and(|local| local.is_development)
-            || roots.as_ref().is_some_and(|(_, is_development)| *is_development);
-        let roots = roots.map(|(roots, _)| Arc::new(roots));
-        let verifier = roots.as_ref().map(|roots| build_server_verifier(roots, settings, provider));
-        let client_verifier = roots.as_ref().map(|roots| build_client_verifier(roots, settings, provider));
+            || trust.as_ref().is_some_and(|trust| trust.is_development);
+        let verifier = trust.as_ref().map(|trust| build_server_verifier(trust, settings, provider));
+        let client_verifier = trust.as_ref().map(|trust| build_client_verifier(trust, settings, provider));
         Ok(Self {
             client_config: verifier
                 .as_ref()
@@ -114,9 +123,35 @@ impl LoadedConfig {
                 .map(|local| build_server_config(local, client_verifier.clone(), settings, provider)),
             client_verifier,
             identity: local.as_ref().and_then(|local| local.identity.clone()),
-            expires_at: local.map(|local| local.expires_at),
+            expiry: local.map(|local| local.expiry),
+            trust,
             is_development,
         })
+    }
+
+    pub(super) fn expires_at(&self) -> Option<SystemTime> {
+        self.expiry.map(|expiry| expiry.expires_at)
+    }
+
+    /// Logs the problems with which the process keeps running, so that it can reload better files.
+    pub(super) fn log_problems(&self) {
+        self.trust.iter().for_each(|trust| trust.log_unreadable_list());
+
+        let (Some(trust), [certificate, intermediates @ ..]) = (&self.trust, &self.chain[..]) else { return };
+        let is_revoked = |usage| {
+            trust.verify(certificate, intermediates, usage, UnixTime::now()) == Err(CertificateError::Revoked)
+        };
+
+        let identity = self.identity.as_ref().map_or("none", Identity::as_str);
+        if trust.list_count() > 0
+            && [KeyUsage::client_auth(), KeyUsage::server_auth()].into_iter().any(is_revoked)
+            && warning_due("revoked certificate", identity).is_some()
+        {
+            tracing::error!(
+                identity,
+                "the certificate of this process is revoked, so its peers reject it; replace its files"
+            );
+        }
     }
 }
 
@@ -131,7 +166,7 @@ impl LocalCertificate {
         if certificates.iter().any(certificate::has_old_version) {
             return Err(TlsError::OldCertificateVersion { origin: chain.origin.clone() });
         }
-        let expires_at = earliest_expiry(chain, &certificates, now)?;
+        let expiry = earliest_expiry(chain, &certificates, now)?;
         let leaf = &certificates[0];
         let identity = certificate::identity(leaf)
             .map_err(|count| TlsError::AmbiguousIdentity { origin: chain.origin.clone(), count })?;
@@ -145,19 +180,16 @@ impl LocalCertificate {
                 error => key.invalid_pem_error("private key", error),
             },
         )?;
-        Ok(Self { certified_key: Arc::new(certified_key), identity, expires_at, is_development })
+        Ok(Self { certified_key: Arc::new(certified_key), identity, expiry, is_development })
     }
 }
-
-/// Part of the subject name of every certificate that was created for development.
-pub(super) const DEVELOPMENT_NAME: &str = "RpcNet development only";
 
 /// Returns the earliest expiry in the chain, or an error if one of its certificates is not valid at the time `now`.
 fn earliest_expiry(
     chain: &PemText,
     certificates: &[CertificateDer<'static>],
     now: SystemTime,
-) -> Result<SystemTime, TlsError> {
+) -> Result<Expiry, TlsError> {
     let mut earliest = None;
     for certificate in certificates {
         let (since, until) = certificate::validity(certificate)
@@ -165,44 +197,41 @@ fn earliest_expiry(
         if !(since..=until).contains(&now) {
             return Err(TlsError::OutsideValidity { origin: chain.origin.clone(), since, until });
         }
-        earliest = Some(earliest.map_or(until, |earliest: SystemTime| earliest.min(until)));
+        let expiry = Expiry::new(since, until);
+        earliest = Some(expiry.earliest(earliest.unwrap_or(expiry)));
     }
     Ok(earliest.expect("`PemText::certificates` returns at least one certificate"))
 }
 
-/// Parses the root certificates. Also returns whether one of them was created for development.
-fn parse_roots(text: &PemText) -> Result<(RootCertStore, bool), TlsError> {
-    let (mut roots, mut is_development) = (RootCertStore::empty(), false);
-    for certificate in text.certificates()? {
-        is_development |= certificate::name_contains(&certificate, DEVELOPMENT_NAME);
-        roots.add(certificate).map_err(|error| text.invalid_pem_error("root certificate", error))?;
-    }
-    Ok((roots, is_development))
-}
-
 /// Builds the verifier for server certificates: by identity if one is configured, otherwise by the host name.
 fn build_server_verifier(
-    roots: &Arc<RootCertStore>,
+    trust: &Arc<Trust>,
     settings: &TlsSettings,
     provider: &Arc<CryptoProvider>,
 ) -> Arc<dyn ServerCertVerifier> {
-    let (roots, provider) = (Arc::clone(roots), Arc::clone(provider));
-    if settings.server_identities.is_empty() {
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        return verifier.expect("it fails only without roots or for invalid revocation lists");
-    }
-    let algorithms = provider.signature_verification_algorithms;
-    Arc::new(IdentityVerifier::new(roots, settings.server_identities.clone(), algorithms))
+    let roots = Arc::clone(&trust.roots);
+    let inner: Arc<dyn ServerCertVerifier> = if settings.server_identities.is_empty() {
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(provider));
+        verifier.build().expect("there is a root")
+    } else {
+        let algorithms = provider.signature_verification_algorithms;
+        Arc::new(IdentityVerifier::new(roots, settings.server_identities.clone(), algorithms))
+    };
+
+    if trust.list_count() == 0 { inner } else { Arc::new(UnlessRevoked { inner, trust: Arc::clone(trust) }) }
 }
 
 fn build_client_verifier(
-    roots: &Arc<RootCertStore>,
+    trust: &Arc<Trust>,
     settings: &TlsSettings,
     provider: &Arc<CryptoProvider>,
 ) -> Arc<dyn ClientCertVerifier> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(provider));
     let verifier = if settings.allow_anonymous { verifier.allow_unauthenticated() } else { verifier };
-    verifier.build().expect("it fails only without roots or for invalid revocation lists")
+    let inner = verifier.build().expect("there is a root");
+
+    if trust.list_count() == 0 { inner } else { Arc::new(UnlessRevoked { inner, trust: Arc::clone(trust) }) }
 }
 
 fn build_client_config(

@@ -4,7 +4,9 @@ mod builder;
 pub(in crate::transport) mod certificate;
 #[cfg(feature = "development")]
 pub mod development;
+pub(in crate::transport) mod distrust;
 pub(in crate::transport) mod error;
+mod expiry;
 pub(in crate::transport) mod handshakes;
 mod in_use;
 mod listener;
@@ -13,9 +15,11 @@ mod pem;
 #[cfg(feature = "quic")]
 pub(in crate::transport) mod quic;
 mod reload;
+mod revocation;
 mod stream;
 #[cfg(all(test, feature = "development"))]
 mod tests;
+mod trust;
 mod verify;
 
 use std::{fmt, io, net::IpAddr, sync::Arc, time::SystemTime};
@@ -28,9 +32,8 @@ use rustls::{
 };
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_rustls::TlsConnector;
+use webpki::KeyUsage;
 
-#[doc(hidden)]
-pub use self::in_use::certificate_expiries;
 pub use self::{
     builder::TlsBuilder,
     error::TlsError,
@@ -41,7 +44,10 @@ use self::{
     builder::TlsSettings,
     loaded_config::{LoadedConfig, PemContents, PemSources},
     stream::EncryptedStream,
+    trust::Trust,
 };
+#[doc(hidden)]
+pub use self::{expiry::Expiry, in_use::certificate_expiries};
 use super::{
     AcceptedConnection, Address, BoxFuture, BoxStream, Identity, IdentityPattern, Listener, Transport,
 };
@@ -75,8 +81,8 @@ use super::{
 /// - A server with roots accepts only clients with a certificate that these roots have issued, unless
 ///   [`allow_anonymous`](TlsBuilder::allow_anonymous) is set. **A server without roots accepts every client.**
 /// - Only TLS 1.3 is used, without session resumption and early data. Certificates are verified for every connection.
-/// - Revocation lists are not checked. Use short-lived certificates (about a day), or remove a root from the file: new
-///   connections with its certificates then fail after the next reload.
+/// - Revocation lists (`X509 CRL`) can follow the roots in their file. If a reload revokes the certificate of a peer or removes its root,
+///   the connection starts no further calls, and ends within 15 s.
 #[derive(Debug, Clone)]
 pub struct Tls {
     inner: Arc<TlsInner>,
@@ -94,6 +100,8 @@ struct TlsInner {
     /// The contents of the files from which `loaded_config` was created.
     contents_in_use: Mutex<PemContents>,
     status: watch::Sender<TlsStatus>,
+    /// Passes new roots to the open connections. `None` unless they come from a file.
+    trust_changes: Option<watch::Sender<Arc<Trust>>>,
     /// Reloads changed files. Started by the first connection or listener, because it needs a runtime.
     reload_task: Mutex<Option<JoinHandle<()>>>,
 }
@@ -140,9 +148,11 @@ impl Tls {
         // ones.
         let provider = Arc::new(provider());
         let contents = sources.read()?;
-        let loaded = LoadedConfig::new(&contents, &settings, &provider, now)?;
-        let status = TlsStatus { expires_at: loaded.expires_at, ..TlsStatus::default() };
+        let loaded = LoadedConfig::new(&contents, None, &settings, &provider, now)?;
+        let status = TlsStatus { expires_at: loaded.expires_at(), ..TlsStatus::default() };
+        let can_roots_change = sources.roots.as_ref().is_some_and(Pem::is_file);
         let inner = TlsInner {
+            trust_changes: loaded.trust.clone().filter(|_| can_roots_change).map(watch::Sender::new),
             sources,
             settings,
             underlying_transport,
@@ -210,10 +220,15 @@ impl Tls {
         self.inner.underlying_transport.listen_for_http(at).await
     }
 
-    /// Performs the server's side of a handshake. Logs a failure and returns `None`.
+    /// Performs the server's side of a handshake. Logs a failure and returns `None`. Calls `retire` when the client's certificate is no
+    /// longer trusted.
     #[doc(hidden)]
-    pub async fn handshake(&self, accepted: AcceptedConnection) -> Option<AcceptedConnection> {
-        listener::handshake_with_timeout(accepted, Arc::clone(&self.inner)).await
+    pub async fn handshake(
+        &self,
+        accepted: AcceptedConnection,
+        retire: impl FnOnce() + Send + 'static,
+    ) -> Option<AcceptedConnection> {
+        listener::handshake_with_timeout(accepted, Arc::clone(&self.inner), Some(Box::new(retire))).await
     }
 }
 
@@ -236,11 +251,8 @@ impl TlsInner {
         Arc::clone(&self.loaded_config.read())
     }
 
-    /// Starts the periodic reload if a certificate comes from a file and no reload task is running.
+    /// Starts the periodic reload, unless its task is running.
     fn start_reload_task(self: &Arc<Self>) {
-        if !self.sources.has_files() {
-            return;
-        }
         let mut task = self.reload_task.lock();
         // The task ends with its runtime. This call may run on a later one.
         if task.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -301,6 +313,7 @@ impl TlsInner {
     }
 
     async fn connect(&self, to: &Address, expected_server: Option<&Identity>) -> io::Result<BoxStream> {
+        let trust = self.watch_trust(KeyUsage::server_auth());
         let (config, name) = self.client_config(&self.loaded_config(), to)?;
         let stream = self.underlying_transport.connect(to).await?;
         let stream = TlsConnector::from(config).connect(name, stream).await;
@@ -311,7 +324,9 @@ impl TlsInner {
         }
         certificate::check_server_identity(stream.get_ref().1.peer_certificates(), expected_server)
             .map_err(|reason| error::connection_error(io::ErrorKind::PermissionDenied, to, reason))?;
-        Ok(Box::new(EncryptedStream::new(stream, to.clone())))
+
+        let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+        Ok(trust.guard(EncryptedStream::new(stream, to.clone()), chain, to))
     }
 
     async fn listen(self: &Arc<Self>, at: &Address) -> io::Result<Box<dyn Listener>> {
@@ -381,7 +396,8 @@ impl Transport for Tls {
 
         let name = self.inner.server_name(address).map_err(|error| error.to_string())?;
         match verifier.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()) {
-            Ok(_) => Ok(()),
+            // A revocation is logged, and does not stop the start.
+            Ok(_) | Err(rustls::Error::InvalidCertificate(CertificateError::Revoked)) => Ok(()),
             // The name is checked last. Clients reach a server at a wildcard address under a name that it does not know.
             Err(rustls::Error::InvalidCertificate(
                 rustls::CertificateError::NotValidForName

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem, pem::PemObject};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem, pem::PemObject};
 
 use super::error::TlsError;
 use crate::base::text;
@@ -124,6 +124,13 @@ impl PemText {
             Ok(certificates) => Ok(certificates),
             Err(error) => Err(self.invalid_pem_error(what, describe(&error))),
         }
+    }
+
+    pub(super) fn revocation_lists(&self) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+        let what = "revocation list";
+        let lists: Result<_, _> =
+            CertificateRevocationListDer::pem_slice_iter(&self.clean_lines(what)?).collect();
+        lists.map_err(|error| self.invalid_pem_error(what, describe(&error)))
     }
 
     /// Parses the first private key.

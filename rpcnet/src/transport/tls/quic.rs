@@ -3,8 +3,9 @@
 use std::{io, sync::Arc, time::Duration};
 
 use rustls::{ClientConfig, ServerConfig, client::danger::ServerCertVerifier};
+use webpki::KeyUsage;
 
-use super::{Tls, error};
+use super::{Tls, distrust::TrustWatch, error};
 use crate::transport::Address;
 
 /// The TLS configuration of one client handshake.
@@ -35,6 +36,10 @@ impl Tls {
     pub(in crate::transport) fn server_config(&self, at: &Address) -> io::Result<Arc<ServerConfig>> {
         self.inner.start_reload_task();
         self.inner.server_config(at)
+    }
+
+    pub(in crate::transport) fn watch_trust(&self, usage: KeyUsage) -> TrustWatch {
+        self.inner.watch_trust(usage)
     }
 
     pub(in crate::transport) fn handshake_timeout(&self) -> Duration {

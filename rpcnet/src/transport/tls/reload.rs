@@ -5,8 +5,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use tokio::time::Instant;
+
 use super::{
     TlsError, TlsInner,
+    expiry::ExpiryLog,
     loaded_config::{LoadedConfig, PemContents},
 };
 
@@ -44,19 +47,29 @@ impl TlsInner {
             self.status.send_if_modified(|status| status.error.take().is_some());
             return Ok(false);
         }
-        self.apply_contents(&contents)?;
+        self.apply_contents(&contents, contents.roots != contents_in_use.roots)?;
         *contents_in_use = contents;
         Ok(true)
     }
 
-    fn apply_contents(&self, contents: &PemContents) -> Result<(), TlsError> {
-        let loaded = LoadedConfig::new(contents, &self.settings, &self.provider, SystemTime::now())?;
-        let expires_at = loaded.expires_at;
+    fn apply_contents(&self, contents: &PemContents, has_new_roots: bool) -> Result<(), TlsError> {
+        let previous = self.loaded_config();
+        let loaded =
+            LoadedConfig::new(contents, Some(&previous), &self.settings, &self.provider, SystemTime::now())?;
+        loaded.log_problems();
+
+        let (expires_at, trust) = (loaded.expires_at(), loaded.trust.clone());
+        let revocation_lists = trust.as_ref().map_or(0, |trust| trust.list_count());
         *self.loaded_config.write() = Arc::new(loaded);
+
+        // In this order, each connection has the new roots in its handshake, or learns of them.
+        if has_new_roots && let (Some(changes), Some(trust)) = (&self.trust_changes, trust) {
+            changes.send_replace(trust);
+        }
         self.status.send_modify(|status| {
             *status = TlsStatus { reloads: status.reloads + 1, error: None, expires_at };
         });
-        tracing::info!("certificates reloaded");
+        tracing::info!(revocation_lists, "certificates reloaded");
         Ok(())
     }
 
@@ -73,15 +86,25 @@ impl TlsInner {
     }
 }
 
-/// Reloads changed files every `interval`, until the last [`Tls`](super::Tls) handle is dropped.
+/// Checks the expiry and reloads changed files every `interval`, until the last [`Tls`](super::Tls) handle is dropped.
 ///
 /// Compares the contents instead of watching the files: notifications do not cover every way to replace a file (a symbolic
 /// link that changes, a parent directory, a network volume), and reading three small files is cheap.
 pub(super) async fn reload_periodically(tls: Weak<TlsInner>, interval: Duration) {
-    loop {
+    let mut log = ExpiryLog::default();
+    // A program often loads its certificates before it has a log.
+    tls.upgrade().inspect(|tls| tls.loaded_config().log_problems());
+
+    while let Some(loaded) = tls.upgrade().map(|tls| tls.loaded_config()) {
+        if let Some(expiry) = loaded.expiry {
+            log.update(Instant::now().into_std(), SystemTime::now(), expiry, loaded.identity.as_ref());
+        }
+        drop(loaded);
         tokio::time::sleep(interval).await;
-        let Some(tls) = tls.upgrade() else { return };
-        // Reading from a network volume can block.
-        let _ = tokio::task::spawn_blocking(move || tls.reload_and_report()).await;
+
+        if let Some(tls) = tls.upgrade().filter(|tls| tls.sources.has_files()) {
+            // Reading from a network volume can block.
+            let _ = tokio::task::spawn_blocking(move || tls.reload_and_report()).await;
+        }
     }
 }

@@ -266,6 +266,18 @@ impl Connection {
         }
     }
 
+    /// Lets further calls use another connection, from either end. Running calls continue.
+    pub(crate) fn retire(&mut self, reason: &str) {
+        match (&mut self.state, self.role) {
+            (ConnectionState::Open(_), Role::Acceptor) => self.go_away(reason),
+            (ConnectionState::Open(peer), _) => {
+                peer.draining = true;
+                self.outputs.push_back(ConnectionOutput::PeerDraining);
+            }
+            _ => self.fail(CloseReason::TransportFailed(reason.to_owned())),
+        }
+    }
+
     /// Frees the unused memory of queues and tables.
     pub(crate) fn release_buffers(&mut self) {
         self.outbox.release_buffers();

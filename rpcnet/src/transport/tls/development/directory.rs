@@ -13,7 +13,7 @@ use super::CertificateAuthority;
 use crate::transport::{
     Identity,
     tls::{
-        Pem, Tls, TlsBuilder, TlsError, certificate, loaded_config::DEVELOPMENT_NAME, pem::PemText, provider,
+        Pem, Tls, TlsBuilder, TlsError, certificate, certificate::DEVELOPMENT_NAME, pem::PemText, provider,
     },
 };
 

@@ -13,7 +13,7 @@ use rcgen::{
 };
 
 use self::directory::CertificateDirectory;
-use super::{Tls, TlsBuilder, TlsError, loaded_config::DEVELOPMENT_NAME, pem::Pem};
+use super::{Tls, TlsBuilder, TlsError, certificate::DEVELOPMENT_NAME, pem::Pem};
 
 /// The validity of a development certificate.
 const VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
