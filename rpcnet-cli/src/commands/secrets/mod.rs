@@ -1,6 +1,7 @@
-//! The commands `rpcnet secrets init` and `rpcnet secrets issue`. They never replace a file.
+//! The commands `rpcnet secrets init` and `rpcnet secrets issue`. Unlike `revoke`, they never replace a file.
 
 mod hosts;
+mod revoke;
 
 use std::{
     fs,
@@ -90,10 +91,10 @@ pub(super) fn command() -> Command {
         );
 
     Command::new("secrets")
-        .about("Creates certificates, gossip keys and security files")
+        .about("Creates certificates, gossip keys and security files, and revokes certificates")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([init, issue])
+        .subcommands([init, issue, revoke::command()])
 }
 
 /// A name is part of a path, a URI and a TOML file, so it must need no escaping in any of them.
@@ -111,6 +112,10 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
 pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let (command, arguments) = arguments.subcommand().expect("clap requires a command");
     let folder = Path::new(value(arguments, "FOLDER").expect("it has a default"));
+    if command == "revoke" {
+        return revoke::run(&Authority::load(folder)?, arguments);
+    }
+
     let given = arguments.get_many::<String>("dns").into_iter().flatten();
     let given = given.map(|host| hosts::parse(host)).collect::<Result<Hosts, _>>()?;
     let expires_at = SystemTime::now() + DAY * *arguments.get_one::<u32>("days").expect("it has a default");
@@ -147,7 +152,7 @@ fn create_authority(folder: &Path, domain: &str) -> rpcnet::Result<()> {
         SystemTime::now() + DAY * AUTHORITY_DAYS,
     );
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate()?;
 
     let files = [
