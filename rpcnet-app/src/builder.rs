@@ -7,7 +7,12 @@ use std::{
 };
 
 use futures_core::Stream;
-use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
+use rpcnet::{
+    Address, Server, ServerBuilder,
+    private::{open_files, text::trim},
+    schema::Schema,
+    transport::Transport,
+};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId,
     RemoteRegistryBuilder, ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
@@ -260,7 +265,7 @@ impl AppBuilder {
         if self.has_quorum_gate && self.source.is_some() {
             return Err(StartError::QuorumWithoutGossip);
         }
-        self.start_logs();
+        self.prepare_process();
         let http = self.bind_http().await?;
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
@@ -363,7 +368,7 @@ impl AppBuilder {
     }
 
     fn start_caller(self) -> Self {
-        self.start_logs();
+        self.prepare_process();
         self.environment.warn_about_unused_limits();
         self
     }
@@ -385,7 +390,7 @@ impl AppBuilder {
     ///
     /// Returns an error if a port cannot be opened.
     pub async fn join(mut self) -> Result<App, StartError> {
-        self.start_logs();
+        self.prepare_process();
         self.environment.warn_about_unused_limits();
         let http = self.bind_http().await?;
         let node = self.node_builder().http(&http).join().await?;
@@ -393,8 +398,9 @@ impl AppBuilder {
         self.into_app(None, node, http)
     }
 
-    fn start_logs(&self) {
+    fn prepare_process(&self) {
         process::install_default_subscriber();
+        open_files::raise_limit();
         self.environment.warn_about_mistakes();
     }
 
@@ -425,6 +431,9 @@ impl AppBuilder {
     async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
         let mut server =
             Server::builder().serve_schema().replay_until_expiry(self.environment.replay_until_expiry);
+        if let Some(share) = open_files::rpc_share().filter(|_| !self.is_simulated) {
+            server = server.connections_max(share.min(Server::CONNECTIONS_MAX_DEFAULT));
+        }
 
         #[cfg(feature = "otel")]
         if crate::traces::is_started() {

@@ -187,8 +187,21 @@ impl HttpServerBuilder {
     ///
     /// Up to 128 more connections are open for waiting requests, health checks and `/metrics`. Default: half of the process's
     /// limit of open files, but at most 2048; 512 on Windows.
+    ///
+    /// A limit that you set has no reserve, unless you also set [`connections_reserve`](Self::connections_reserve).
     pub fn connections_max(mut self, connections: usize) -> Self {
         self.limits.connections_max = HttpLimits::clamp_count(connections);
+        self.limits.connections_reserve.get_or_insert(0);
+        self
+    }
+
+    /// Sets the connections beyond [`connections_max`](Self::connections_max) for clients that find that limit full. Default: a quarter of
+    /// it, or 0 if it is set.
+    ///
+    /// Clients share it like [`bodies_reserve_bytes`](Self::bodies_reserve_bytes), so one client with many open streams does not block the
+    /// other clients.
+    pub fn connections_reserve(mut self, connections: usize) -> Self {
+        self.limits.connections_reserve = Some(connections);
         self
     }
 

@@ -83,6 +83,7 @@ mod problems;
 mod process;
 mod prometheus;
 mod rejections;
+mod reserve;
 mod routes;
 mod server;
 mod service;

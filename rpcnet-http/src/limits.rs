@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-#[cfg(unix)]
-use nix::sys::resource::{Resource, getrlimit};
+use rpcnet::private::{open_files, reserve};
 use tokio::sync::Semaphore;
 
-/// The common limit of open files. It is assumed where the actual one cannot be read.
-const OPEN_FILES_ASSUMED: usize = 1024;
+/// The default of [`HttpLimits::connections_max`] where the limit of open files cannot be read.
+const CONNECTIONS_ASSUMED: usize = 512;
 
 /// The highest default of [`HttpLimits::connections_max`]. So many connections can fill 128 MiB with unfinished headers.
 const CONNECTIONS_DEFAULT_MAX: usize = 2048;
@@ -19,6 +18,8 @@ pub(crate) const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HttpLimits {
     pub(crate) connections_max: usize,
+    /// `None` for the usual part of `connections_max`.
+    pub(crate) connections_reserve: Option<usize>,
     pub(crate) http2_streams_max: u32,
     pub(crate) body_bytes_max: usize,
     pub(crate) all_bodies_bytes_max: usize,
@@ -33,9 +34,10 @@ pub(crate) struct HttpLimits {
 impl Default for HttpLimits {
     fn default() -> Self {
         Self {
-            // The RPC server and the program need files too.
-            connections_max: (open_files_max().unwrap_or(OPEN_FILES_ASSUMED) / 2)
+            connections_max: open_files::http_share()
+                .unwrap_or(CONNECTIONS_ASSUMED)
                 .clamp(1, CONNECTIONS_DEFAULT_MAX),
+            connections_reserve: None,
             http2_streams_max: 256,
             // As in gRPC.
             body_bytes_max: 4 << 20,
@@ -52,9 +54,14 @@ impl Default for HttpLimits {
 }
 
 impl HttpLimits {
-    /// Returns the number of open connections. Those beyond `connections_max` let health checks pass the running requests.
+    /// Returns the number of open connections. Those beyond the reserve let health checks pass the running requests.
     pub(crate) fn open_connections_max(&self) -> usize {
-        self.connections_max + (self.connections_max / 4).clamp(4, 128)
+        (self.connections_max + (self.connections_max / 4).clamp(4, 128))
+            .saturating_add(self.reserved_connections())
+    }
+
+    pub(crate) fn reserved_connections(&self) -> usize {
+        self.connections_reserve.unwrap_or(reserve::size(self.connections_max))
     }
 
     /// Limits a number to the permits that a semaphore can give out at once.
@@ -66,12 +73,4 @@ impl HttpLimits {
     pub(crate) fn clamp_timeout(timeout: Duration) -> Duration {
         timeout.min(Duration::from_secs(10 * 365 * 24 * 3600))
     }
-}
-
-/// Returns the soft limit of open files. Windows has none.
-fn open_files_max() -> Option<usize> {
-    #[cfg(unix)]
-    return getrlimit(Resource::RLIMIT_NOFILE).ok()?.0.try_into().ok();
-    #[cfg(not(unix))]
-    None
 }

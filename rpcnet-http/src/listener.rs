@@ -96,6 +96,7 @@ impl Port {
                     {
                         tracing::warn!(%error, suppressed, "cannot accept an HTTP connection");
                     }
+                    rpcnet::private::open_files::handle_accept_error(&error);
                     capacity.set_full();
                     connections.make_room(ACCEPT_RETRY_DELAY).await;
                 }

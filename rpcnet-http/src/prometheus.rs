@@ -8,7 +8,7 @@ use std::{
     convert::Infallible,
     fmt::Display,
     sync::LazyLock,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};

@@ -217,7 +217,7 @@ async fn admit(
 
     // The metrics are needed most during an overload.
     let is_urgent = uri.path() == "/metrics";
-    source.admit(is_urgent).await?;
+    source.admit(caller.origin(), is_urgent).await?;
     Ok(caller)
 }
 

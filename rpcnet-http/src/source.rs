@@ -5,7 +5,10 @@ use std::sync::Arc;
 use rpcnet::{Executed, Identity, Reason, Status, transport::Peer};
 use tokio::time::Instant;
 
-use crate::connection::{Exchange, ShutdownSignal};
+use crate::{
+    access::Origin,
+    connection::{Exchange, ShutdownSignal},
+};
 
 /// An extension of each request.
 #[derive(Debug, Clone)]
@@ -46,11 +49,11 @@ impl Source {
     }
 
     /// Waits until the request of an accepted client may run. An urgent one does not wait for its turn.
-    pub(crate) async fn admit(&self, is_urgent: bool) -> Result<(), Status> {
+    pub(crate) async fn admit(&self, client: Origin, is_urgent: bool) -> Result<(), Status> {
         match self {
             Self::Port(exchange) => {
                 exchange.accept();
-                if is_urgent { Ok(()) } else { exchange.wait_for_turn().await }
+                if is_urgent { Ok(()) } else { exchange.wait_for_turn(client).await }
             }
             Self::Application { shutdown, .. } if shutdown.is_requested() => {
                 let message = "the HTTP server is shutting down; retry on another node";

@@ -13,7 +13,11 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::limits::{HttpLimits, OVERLOAD_PAUSE};
+use crate::{
+    access::Origin,
+    limits::{HttpLimits, OVERLOAD_PAUSE},
+    reserve::{Holding, Reserve},
+};
 
 /// The multiple of `queue_timeout` for which a port can be full. With the defaults, it is less than three liveness probes take.
 const FULL_TIMEOUTS_MAX: u32 = 4;
@@ -24,7 +28,16 @@ pub(crate) struct Capacity {
     pub(crate) limits: HttpLimits,
     /// One permit per connection that runs requests.
     turns: Arc<Semaphore>,
+    reserve: Arc<Reserve>,
     load: Mutex<Load>,
+}
+
+/// Lets a connection run requests.
+#[derive(Debug)]
+pub(super) struct Turn {
+    /// `None` in the reserve.
+    _permit: Option<OwnedSemaphorePermit>,
+    _holding: Holding,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +56,12 @@ struct Backlog {
 
 impl Capacity {
     pub(crate) fn new(limits: HttpLimits) -> Self {
-        Self { limits, turns: Arc::new(Semaphore::new(limits.connections_max)), load: Mutex::default() }
+        Self {
+            limits,
+            turns: Arc::new(Semaphore::new(limits.connections_max)),
+            reserve: Arc::new(Reserve::new(limits.reserved_connections())),
+            load: Mutex::default(),
+        }
     }
 
     /// Records that the listener has no room for another connection.
@@ -65,19 +83,38 @@ impl Capacity {
         self.load.lock().backlog.is_some()
     }
 
-    pub(super) async fn wait_for_turn(&self) -> Result<OwnedSemaphorePermit, Status> {
-        let turn = match Arc::clone(&self.turns).try_acquire_owned() {
-            Ok(turn) => turn,
-            Err(_) => Box::pin(self.queue()).await?,
+    pub(super) async fn wait_for_turn(&self, client: Origin) -> Result<Turn, Status> {
+        let mut holding = self.reserve.holding(client);
+        let permit = match Arc::clone(&self.turns).try_acquire_owned() {
+            Ok(permit) => Some(permit),
+            Err(_) => Box::pin(self.take_reserve_or_queue(&mut holding)).await?,
         };
 
+        if permit.is_some() {
+            holding.resize(1);
+            self.count_turn();
+        }
+        Ok(Turn { _permit: permit, _holding: holding })
+    }
+
+    async fn take_reserve_or_queue(
+        &self,
+        holding: &mut Holding,
+    ) -> Result<Option<OwnedSemaphorePermit>, Status> {
+        tokio::select! {
+            biased;
+            () = holding.take(0, 1) => Ok(None),
+            permit = self.queue() => permit.map(Some),
+        }
+    }
+
+    fn count_turn(&self) {
         if let Some(backlog) = &mut self.load.lock().backlog {
             backlog.round_turns = (backlog.round_turns + 1) % self.limits.connections_max;
             if backlog.round_turns == 0 {
                 backlog.round_started_at = Instant::now();
             }
         }
-        Ok(turn)
     }
 
     async fn queue(&self) -> Result<OwnedSemaphorePermit, Status> {

@@ -12,15 +12,16 @@ use std::sync::{
 use parking_lot::Mutex;
 use rpcnet::{Identity, Server, Status, transport::Peer};
 use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, watch},
+    sync::{Notify, watch},
     time::{Duration, Instant, timeout},
 };
 
-use self::activity::Activity;
+use self::{activity::Activity, capacity::Turn};
 pub(crate) use self::{
     capacity::Capacity,
     watched::{WatchedBody, WatchedStream},
 };
+use crate::access::Origin;
 
 /// The interval at which a connection checks its timeouts. Requests then need no timers of their own.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,7 +50,7 @@ pub(crate) struct Connection {
     pub(crate) capacity: Arc<Capacity>,
     activity: Mutex<Activity>,
     /// The permit that the running requests share. It is locked while one of them waits for it.
-    turn: tokio::sync::Mutex<Weak<OwnedSemaphorePermit>>,
+    turn: tokio::sync::Mutex<Weak<Turn>>,
     is_evicted: AtomicBool,
     wake: Notify,
 }
@@ -120,7 +121,7 @@ pub(crate) struct Exchange {
     pub(crate) connection: Arc<Connection>,
     pub(crate) arrived_at: Instant,
     id: u64,
-    turn: OnceLock<Arc<OwnedSemaphorePermit>>,
+    turn: OnceLock<Arc<Turn>>,
 }
 
 impl Exchange {
@@ -136,11 +137,11 @@ impl Exchange {
     }
 
     /// Waits until the connection counts towards `connections_max`.
-    pub(crate) async fn wait_for_turn(&self) -> Result<(), Status> {
+    pub(crate) async fn wait_for_turn(&self, client: Origin) -> Result<(), Status> {
         let mut shared = self.connection.turn.lock().await;
         let turn = match shared.upgrade() {
             Some(turn) => turn,
-            None => Arc::new(self.connection.capacity.wait_for_turn().await?),
+            None => Arc::new(self.connection.capacity.wait_for_turn(client).await?),
         };
 
         *shared = Arc::downgrade(&turn);

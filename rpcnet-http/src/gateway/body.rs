@@ -1,6 +1,6 @@
 //! Reads and decompresses the body of a request, within the limits of memory and time.
 
-use std::io::Write;
+use std::{io::Write, sync::Arc};
 
 use axum::{
     body::{Body, HttpBody},
@@ -14,15 +14,13 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
-    headers::{self, invalid_request, unsupported},
-    reserve::{Holding, Reserve},
-};
+use super::headers::{self, invalid_request, unsupported};
 use crate::{
     access::Origin,
     dialect::Dialect,
     failure::Failure,
     limits::{HttpLimits, OVERLOAD_PAUSE},
+    reserve::{Holding, Reserve},
 };
 
 /// The capacity that a body can get before its memory is reserved.
@@ -38,14 +36,14 @@ pub(super) struct Bodies {
     /// hold a part of `shared`, and wait for each other.
     spare: Semaphore,
     /// As from `spare`, a body takes all its remaining bytes from here at once.
-    reserve: Reserve,
+    reserve: Arc<Reserve>,
 }
 
 /// The memory of one body.
 pub(super) struct Reservation<'b> {
     shared: Option<SemaphorePermit<'b>>,
     spare: Option<SemaphorePermit<'b>>,
-    holding: Holding<'b>,
+    holding: Holding,
 }
 
 impl Reservation<'_> {
@@ -75,7 +73,7 @@ impl Bodies {
             limits,
             shared,
             spare: Semaphore::new(limits.body_bytes_max),
-            reserve: Reserve::new(reserve_bytes),
+            reserve: Arc::new(Reserve::new(reserve_bytes)),
         }
     }
 

@@ -7,7 +7,6 @@ mod headers;
 mod keyed;
 mod keys;
 mod local;
-mod reserve;
 
 use std::{sync::Arc, time::Duration};
 

@@ -11,6 +11,7 @@ pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;
 mod on_behalf;
+pub mod open_files;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
 mod payload;

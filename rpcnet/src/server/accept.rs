@@ -30,13 +30,9 @@ use super::{
     settings::ServerSettings,
 };
 use crate::{
-    base::log_limit::warning_due,
-    transport::{AcceptedConnection, Identity, Listener, Peer},
+    base::{log_limit::warning_due, open_files},
+    transport::{ACCEPT_RETRY_DELAY, AcceptedConnection, Identity, Listener, Peer},
 };
-
-/// The pause after a failed accept. A cause such as a lack of file descriptors persists for a while, and without a pause
-/// the loop would keep a core busy.
-pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A draining server closes its idle connections when none has ended for this time. Until then, the clients can learn of the
 /// shutdown and close the connections themselves.
@@ -47,6 +43,9 @@ const CLOSING_TIME: Duration = Duration::from_secs(1);
 
 /// The maximum number of connections that are being closed to make room for others, in addition to `connections_max`.
 const RETIRING_CONNECTIONS_MAX: usize = 1024;
+
+/// The number of idle connections that are closed each time a port finds no file. It covers the connections that arrive until the next try.
+const CLOSED_PER_SHORTAGE: usize = 32;
 
 /// The accept loop and the connections that it has accepted.
 pub(super) struct AcceptLoop {
@@ -95,6 +94,7 @@ impl AcceptLoop {
             (std::pin::pin!(shutdown), std::pin::pin!(signal.notice().draining()));
         self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut monitor_store = std::pin::pin!(self.dispatcher.monitor_store());
+        let mut shortage = std::pin::pin!(open_files::shortage());
         loop {
             tokio::select! {
                 // A fixed order keeps simulations reproducible: the same seed always gives the same run.
@@ -102,6 +102,10 @@ impl AcceptLoop {
                 () = &mut shutdown => break,
                 _ = &mut drain_requested => break,
                 never = &mut monitor_store => match never {},
+                () = &mut shortage => {
+                    shortage.set(open_files::shortage());
+                    self.free_files();
+                }
                 _ = self.handle_next_event(&signal) => {}
             }
         }
@@ -161,6 +165,8 @@ impl AcceptLoop {
                     tracing::warn!(%error, suppressed, "cannot accept a connection");
                 }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                // After the pause, because the report cancels this future.
+                open_files::handle_accept_error(&error);
             }
         }
     }
@@ -188,6 +194,22 @@ impl AcceptLoop {
             tracing::warn!(%peer, limit, suppressed, "connection rejected: too many busy connections (limit: `connections_max`)");
         }
         false
+    }
+
+    fn free_files(&mut self) {
+        let Self { connections, table, .. } = self;
+        let idle_since = |id| connections.get(&id).and_then(ConnectionHandle::idle_since);
+
+        for _ in 0..CLOSED_PER_SHORTAGE {
+            let Some(id) = table.longest_idle(None, Instant::now().into_std(), idle_since) else { return };
+            // A new connection would lose its first call.
+            if idle_since(id).is_none_or(|since| Instant::from_std(since).elapsed() < IDLE_CLOSE_DELAY) {
+                return;
+            }
+            if connections.get(&id).is_some_and(|handle| handle.retire(IDLE_CLOSE_DELAY)) {
+                table.remove(id);
+            }
+        }
     }
 
     fn remove_finished(&mut self, finished: Result<(Id, ()), JoinError>) -> Id {

@@ -116,16 +116,27 @@ impl<K: Copy + Ord> ConnectionTable<K> {
             return Room::Free;
         }
 
+        let limit = if full_network.is_some() { network_max } else { self.connections_max };
+        self.longest_idle(full_network, now, idle_since).map_or(Room::Full { limit }, Room::AfterClosing)
+    }
+
+    /// Selects the connection that has been idle longest, in one network or in all.
+    pub(super) fn longest_idle(
+        &mut self,
+        network: Option<IpAddr>,
+        now: Instant,
+        idle_since: impl Fn(K) -> Option<Instant>,
+    ) -> Option<K> {
         // If many connections have had a call since their last check, the checks run out before they reach a correct time.
         let mut longest_idle = None;
         for _ in 0..CHECKS_MAX {
-            let candidates = match full_network {
+            let candidates = match network {
                 Some(network) => self.by_network.get(&network),
                 None => Some(&self.by_time),
             };
             let Some(&(last_busy, key)) = candidates.and_then(BTreeSet::first) else { break };
             match idle_since(key) {
-                Some(since) if since <= last_busy => return Room::AfterClosing(key),
+                Some(since) if since <= last_busy => return Some(key),
                 Some(since) => {
                     longest_idle = longest_idle.into_iter().chain([(since, key)]).min();
                     self.update(key, since);
@@ -133,9 +144,7 @@ impl<K: Copy + Ord> ConnectionTable<K> {
                 None => self.update(key, now),
             }
         }
-
-        let limit = if full_network.is_some() { network_max } else { self.connections_max };
-        longest_idle.map_or(Room::Full { limit }, |(_, key)| Room::AfterClosing(key))
+        longest_idle.map(|(_, key)| key)
     }
 
     fn update(&mut self, key: K, last_busy: Instant) {

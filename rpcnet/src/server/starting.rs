@@ -18,10 +18,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{accept::ACCEPT_RETRY_DELAY, settings::ServerSettings};
+use super::settings::ServerSettings;
 use crate::{
     base::{time::timeout_or_never, watch},
-    transport::{AcceptedConnection, Address, Listener},
+    transport::{ACCEPT_RETRY_DELAY, AcceptedConnection, Address, Listener},
     wire::{Hello, Limits},
 };
 

@@ -29,6 +29,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -46,6 +47,10 @@ const BACKLOG: u32 = u32::MAX;
 
 /// The number of connections that wait to be accepted where no operating system limits it: the default of Linux.
 const QUEUED_CONNECTIONS_MAX: usize = 4096;
+
+/// The pause after a failed accept. A cause such as a lack of file descriptors persists for a while, and without a pause
+/// the loop would keep a core busy.
+pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Opens and accepts connections.
 ///

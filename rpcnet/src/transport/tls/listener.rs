@@ -23,7 +23,8 @@ use super::{
 };
 use crate::base::text::Printable;
 use crate::transport::{
-    AcceptedConnection, Address, BoxStream, Identity, Listener, Peer, QUEUED_CONNECTIONS_MAX,
+    ACCEPT_RETRY_DELAY, AcceptedConnection, Address, BoxStream, Identity, Listener, Peer,
+    QUEUED_CONNECTIONS_MAX,
 };
 
 /// The listener of the underlying transport. It is shared with the accept task, so that dropping the [`TlsListener`] can
@@ -92,7 +93,14 @@ async fn run_accept_loop(
                     handshakes.spawn(tls.settings.handshakes_max, handshake_with_timeout(accepted, Arc::clone(&tls), None));
                     continue;
                 }
-                Err(error) => Err(error),
+                // The server pauses after each error, so a queue of them would delay the next connections for minutes.
+                Err(error) => {
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                    if ready_connections.capacity() < QUEUED_CONNECTIONS_MAX {
+                        continue;
+                    }
+                    Err(error)
+                }
             },
         };
         if ready_connections.send(result).await.is_err() {
