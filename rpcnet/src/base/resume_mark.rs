@@ -2,7 +2,10 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use super::{InvalidMetadata, Metadata};
@@ -16,9 +19,16 @@ pub struct ResumeMark {
     text: Arc<str>,
     /// Whether an earlier call has opened the stream. Without items, the text does not show this.
     is_repeat: bool,
-    /// Shared by the copies of one call, because layers replace its stream, but pass on its options. The mutex of `std` keeps
-    /// those unwind safe.
-    move_conditions: Arc<Mutex<Vec<Condition>>>,
+    /// Shared by the copies of one call, because layers replace its stream, but pass on its options.
+    reports: Arc<Reports>,
+}
+
+/// The findings of the invokers of a call.
+#[derive(Default)]
+struct Reports {
+    /// The mutex of `std` keeps the options unwind safe.
+    move_conditions: Mutex<Vec<Condition>>,
+    was_not_executed: AtomicBool,
 }
 
 type Condition = Box<dyn Fn() -> bool + Send>;
@@ -30,7 +40,7 @@ impl ResumeMark {
     const START: &'static str = "*";
 
     fn new(text: &str) -> Self {
-        Self { text: text.into(), is_repeat: text != Self::START, move_conditions: Arc::default() }
+        Self { text: text.into(), is_repeat: text != Self::START, reports: Arc::default() }
     }
 
     /// Returns the mark of a call with the arguments of the caller.
@@ -72,12 +82,25 @@ impl ResumeMark {
 
     /// Adds a condition under which the stream of this call should move, although it still works.
     pub fn move_when(&self, condition: impl Fn() -> bool + Send + 'static) {
-        self.move_conditions.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(condition));
+        self.reports.move_conditions.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(condition));
     }
 
     /// Returns whether a condition of [`move_when`](Self::move_when) holds.
     pub fn should_move(&self) -> bool {
-        self.move_conditions.lock().is_ok_and(|conditions| conditions.iter().any(|condition| condition()))
+        self.reports
+            .move_conditions
+            .lock()
+            .is_ok_and(|conditions| conditions.iter().any(|condition| condition()))
+    }
+
+    /// Records that the method has marked its error as not executed. A response does not show this.
+    pub(crate) fn handle_not_executed(&self) {
+        self.reports.was_not_executed.store(true, Relaxed);
+    }
+
+    /// Returns whether this holds for any attempt, so that its server may accept the stream later.
+    pub(crate) fn was_not_executed(&self) -> bool {
+        self.reports.was_not_executed.load(Relaxed)
     }
 
     /// Returns `metadata` with this mark.

@@ -91,6 +91,8 @@ pub(crate) struct ResponseExtras {
     /// Whether an earlier run of the request may have taken effect nevertheless.
     pub(crate) follows_unknown_run: bool,
     pub(crate) is_replayed: bool,
+    /// Whether the handler has opened a stream with a start position.
+    pub(crate) has_nested_position: bool,
     /// The method and the worker where the handler's error began. The response carries them to the log of the client.
     pub(crate) source: Option<Box<str>>,
     /// The source of the last nested call that has failed.

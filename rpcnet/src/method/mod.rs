@@ -129,12 +129,7 @@ pub fn response_marshallers<T: WireValue, E: WireValue>() -> ResponseMarshallers
 /// Returns the marshallers of a `Result<Streaming<T>, E>`.
 pub fn streaming_response_marshallers<T: WireValue, E: WireValue>() -> ResponseMarshallers<Streaming<T>, E> {
     ResponseMarshallers::new::<T>(Marshaller {
-        encode: |layout, codecs, mut items: Streaming<T>, out, _| {
-            if let Some(position) = items.take_position() {
-                layout.encode(codecs, &position, out)?;
-            }
-            Ok(Some(encode_items(layout, codecs, items)))
-        },
+        encode: |layout, codecs, items, _, _| Ok(Some(encode_items(layout, codecs, items))),
         decode: |layout, _, items| Ok(decode_items(layout, items)),
     })
 }

@@ -77,7 +77,11 @@ impl LocalCall {
 
         let mark =
             result.as_ref().ok().and_then(|response| served.context.response_extras().mark_of(response));
-        Attempts::record(&options, mark == Some(ResponseMark::NotExecuted), result.as_ref().err());
+        let is_not_executed = mark == Some(ResponseMark::NotExecuted);
+        Attempts::record(&options, is_not_executed, result.as_ref().err());
+        if is_not_executed && let Some(stream) = options.get_resume_mark() {
+            stream.handle_not_executed();
+        }
         served.finish_and_watch(&mut result);
         origin.explain_result(result)
     }

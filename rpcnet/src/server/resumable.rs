@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::router::{Route, incompatible_method};
 use crate::{
-    base::{Executed, Reason, ResumeMark, Status},
+    base::{Executed, Reason, ResumeMark, Status, log_limit::warning_due, text::Printable},
     call::{Context, GracePeriod},
     descriptor::MethodDescriptor,
+    streaming::Streaming,
     transport::BoxFuture,
 };
 
@@ -37,6 +40,32 @@ impl Route {
             hand_over_after(notice.draining().await).await
         }))
     }
+}
+
+/// Returns the encoded item of `Streaming::starting_after`, if the client of the current call has no position yet. For all other calls, the
+/// function of a `try_map` must not see an item that is not sent.
+pub(super) fn start_position(method: &MethodDescriptor, items: &mut Streaming<Bytes>) -> Option<Bytes> {
+    let context = method.resume.and_then(|_| Context::current())?;
+    ResumeMark::of(context.metadata()).filter(|mark| !mark.is_continuation())?;
+
+    let cause = match items.take_position() {
+        Some(Ok(position)) => return Some(position),
+        Some(Err(status)) => status.error_text().to_string(),
+        None if context.response_extras().has_nested_position => {
+            "the method has copied the items to a new stream".to_owned()
+        }
+        None => return None,
+    };
+    if let Some(suppressed) = warning_due("lost position", method.path) {
+        tracing::warn!(
+            method = method.path,
+            cause = %Printable(&cause),
+            suppressed,
+            "a stream has lost its start position, so a break before its first item can skip items; pass the result of `take_position` to \
+             `starting_after`"
+        );
+    }
+    None
 }
 
 pub(super) type Handover = BoxFuture<'static, Status>;

@@ -85,6 +85,11 @@ impl<T: WireValue> ItemSource<Bytes> for ItemEncoder<T> {
         }
         Poll::Ready(None)
     }
+
+    fn take_position(mut self: Pin<&mut Self>) -> Option<Result<Bytes, Status>> {
+        let (position, mut out) = (self.items.take_position()?, BytesMut::new());
+        Some(position.and_then(|position| self.encode(&position, &mut out, None)).map(|()| out.freeze()))
+    }
 }
 
 struct ItemDecoder<T> {
@@ -118,6 +123,13 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
 
     fn interruption(&self) -> Option<Status> {
         self.items.interruption()
+    }
+
+    fn take_position(mut self: Pin<&mut Self>) -> Option<Result<T, Status>> {
+        let position = self.items.take_position()?;
+        Some(position.and_then(|item| {
+            self.layout.decode(&item).map_err(|error| undecodable_item::<T>(item.len(), &error))
+        }))
     }
 }
 

@@ -142,8 +142,8 @@ impl<T> Streaming<T> {
     /// States that this stream of a `#[rpc(resume = "…")]` method begins after `item`. The reader does not get `item`, but a stream
     /// that breaks before its first item continues there. Use it if the position `None` means "from now on".
     ///
-    /// **Call it last**, on the stream that the handler returns. It has no effect on a position that is a `Vec`, or on clients of
-    /// release 0.2.2.
+    /// The position passes through [`try_map`](Self::try_map), and through a service that returns the stream of another one. It has no
+    /// effect on a position that is a `Vec`, or on clients of release 0.2.2.
     ///
     /// ```
     /// let (sender, versions) = rpcnet::Streaming::channel(8);
@@ -156,7 +156,18 @@ impl<T> Streaming<T> {
         Self::from_source(StartingAfter { items: self, position: Some(Box::new(item)) })
     }
 
-    pub(crate) fn take_position(&mut self) -> Option<T> {
+    /// Returns the item [after which](Self::starting_after) this stream begins, if its server has stated one. A relay needs it only if it
+    /// copies the items to a new stream.
+    ///
+    /// ```
+    /// # use rpcnet::{Status, Streaming};
+    /// fn relay(mut upstream: Streaming<u64>) -> Result<Streaming<u64>, Status> {
+    ///     let position = upstream.take_position().transpose()?;
+    ///     let copy = Streaming::from_results(upstream);
+    ///     Ok(if let Some(position) = position { copy.starting_after(position) } else { copy })
+    /// }
+    /// ```
+    pub fn take_position(&mut self) -> Option<Result<T, Status>> {
         self.source.as_mut()?.get_mut().as_mut().take_position()
     }
 
@@ -192,6 +203,8 @@ impl<T> Streaming<T> {
     }
 
     /// Converts each item with a function. An error of the function aborts the stream.
+    ///
+    /// If a `resume` method returns the result, the function first gets the item of [`starting_after`](Self::starting_after).
     pub fn try_map<U, F>(self, map_item: F) -> Streaming<U>
     where
         T: 'static,
@@ -289,6 +302,10 @@ impl<T, U, F: FnMut(T) -> Result<U, Status> + Send + Unpin> ItemSource<U> for Tr
     fn interruption(&self) -> Option<Status> {
         self.items.interruption()
     }
+
+    fn take_position(mut self: Pin<&mut Self>) -> Option<Result<U, Status>> {
+        Some(self.items.take_position()?.and_then(&mut self.map_item))
+    }
 }
 
 /// The stream of [`Streaming::starting_after`].
@@ -302,8 +319,12 @@ impl<T: Send> ItemSource<T> for StartingAfter<T> {
         Pin::new(&mut self.items).poll_next(cx)
     }
 
-    fn take_position(mut self: Pin<&mut Self>) -> Option<T> {
-        self.position.take().map(|position| *position)
+    fn interruption(&self) -> Option<Status> {
+        self.items.interruption()
+    }
+
+    fn take_position(mut self: Pin<&mut Self>) -> Option<Result<T, Status>> {
+        self.position.take().map(|position| Ok(*position))
     }
 }
 

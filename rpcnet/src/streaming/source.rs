@@ -51,8 +51,8 @@ pub(crate) trait ItemSource<T>: Send {
         None
     }
 
-    /// Removes the item of [`Streaming::starting_after`](super::Streaming::starting_after).
-    fn take_position(self: Pin<&mut Self>) -> Option<T> {
+    /// See [`Streaming::take_position`](super::Streaming::take_position).
+    fn take_position(self: Pin<&mut Self>) -> Option<Result<T, Status>> {
         None
     }
 }

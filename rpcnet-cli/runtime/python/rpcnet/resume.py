@@ -21,6 +21,7 @@ _BYTES_MAX = 16 << 20
 _LOSSES_MAX = 3
 _BREAKS_MAX = 20
 _WAIT_MAX = 30.0
+_NOT_EXECUTED_WAIT_MAX = 60.0
 _DELAY_MIN = 0.02
 _DELAY_MAX = 1.0
 _NOT_OF_BUSY_WORKER = {"ConnectFailed", "MethodError", "NoWorkers", "Unspecified"}
@@ -64,7 +65,7 @@ class Resumption:
 
     def handle_progress(self) -> None:
         self._breaks = self._losses = self._waits = self._crashes = 0
-        self._incompatible_since = self._crashing_since = self._interrupted_at = math.inf
+        self._incompatible_since = self._not_executed_since = self._crashing_since = self._interrupted_at = math.inf
         self._has_method_error = self.needs_probe = False
         self._open_time = 0.0
 
@@ -106,7 +107,7 @@ class Resumption:
         if error.reason not in ("ConnectionLost", "Draining") and error.code != "unauthenticated":
             return self._wait() if error.code == "unavailable" else None
 
-        self._incompatible_since = math.inf
+        self._incompatible_since = self._not_executed_since = math.inf
         self._waits = 0
         self._breaks += 1
         self._losses += error.reason == "ConnectionLost"
@@ -132,6 +133,10 @@ class Resumption:
 
     def handle_failed_call(self, error: RpcError, now: float, *, has_timeout: bool) -> float | None:
         """Like `handle_break`, for a call that has not continued the stream."""
+        if error.reason == "MethodError" and error.executed != "yes":
+            self._not_executed_since = min(self._not_executed_since, now)
+            return self._wait() if now - self._not_executed_since < _NOT_EXECUTED_WAIT_MAX else None
+
         if error.reason == "MethodError":
             # Only one node may have lost its database.
             is_confirmed, self._has_method_error = self._has_method_error, True

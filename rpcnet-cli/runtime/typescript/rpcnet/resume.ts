@@ -16,6 +16,7 @@ const LENGTH_MAX = 16 << 20;
 const LOSSES_MAX = 3;
 const BREAKS_MAX = 20;
 const WAIT_MAX = 30_000;
+const NOT_EXECUTED_WAIT_MAX = 60_000;
 const DELAY_MIN = 20;
 const DELAY_MAX = 1000;
 const NOT_OF_BUSY_WORKER = ["ConnectFailed", "MethodError", "NoWorkers", "Unspecified"];
@@ -62,6 +63,7 @@ export class Resumption {
   #crashes = 0;
   #openTime = 0;
   #incompatibleSince = Infinity;
+  #notExecutedSince = Infinity;
   #crashingSince = Infinity;
   #interruptedAt = Infinity;
   #hasMethodError = false;
@@ -75,7 +77,7 @@ export class Resumption {
 
   handleProgress(): void {
     this.#breaks = this.#losses = this.#waits = this.#crashes = this.#openTime = 0;
-    this.#incompatibleSince = this.#crashingSince = this.#interruptedAt = Infinity;
+    this.#incompatibleSince = this.#notExecutedSince = this.#crashingSince = this.#interruptedAt = Infinity;
     this.#hasMethodError = this.needsProbe = false;
   }
 
@@ -120,7 +122,7 @@ export class Resumption {
       return code === "unavailable" ? this.#delay(this.#waits++) : undefined;
     }
 
-    this.#incompatibleSince = Infinity;
+    this.#incompatibleSince = this.#notExecutedSince = Infinity;
     this.#waits = 0;
     this.#breaks += 1;
     if (reason === "ConnectionLost") this.#losses += 1;
@@ -149,7 +151,12 @@ export class Resumption {
   }
 
   /** Like `handleBreak`, for a call that has not continued the stream. */
-  handleFailedCall({ code, reason, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
+  handleFailedCall({ code, executed, reason, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
+    if (reason === "MethodError" && executed !== "yes") {
+      this.#notExecutedSince = Math.min(this.#notExecutedSince, now);
+      return now - this.#notExecutedSince < NOT_EXECUTED_WAIT_MAX ? this.#delay(this.#waits++) : undefined;
+    }
+
     if (reason === "MethodError") {
       // Only one node may have lost its database.
       const isConfirmed = this.#hasMethodError;

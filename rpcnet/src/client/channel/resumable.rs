@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Reason, ResponseKind, ResumeMark, Status},
-    call::{Failure, Reply},
+    call::{Failure, FailureKind, Reply},
     streaming::Streaming,
 };
 
@@ -31,7 +31,11 @@ pub(super) async fn await_response(
 ) -> Result<Reply, Failure> {
     let connection = call.probe();
     let server = call.probe();
-    let mut reply = other_runtime::await_response(call, own_deadline).await?;
+    let mut reply = other_runtime::await_response(call, own_deadline).await.inspect_err(|failure| {
+        if matches!(failure.kind, FailureKind::NotExecuted(_)) {
+            mark.handle_not_executed();
+        }
+    })?;
 
     if reply.response.kind == ResponseKind::Ok {
         mark.move_when(move || server.is_server_draining());

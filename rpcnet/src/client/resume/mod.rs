@@ -31,8 +31,8 @@ use self::{
 };
 use super::{any_channel::AnyChannel, invoker::CallInvoker};
 use crate::{
-    base::{Executed, Reason, ResponseKind, ResumeMark, Status, text::Printable, time::saturating_add},
-    call::{DeadlineOrigin, Request, Response},
+    base::{Code, Executed, Reason, ResponseKind, ResumeMark, Status, text::Printable, time::saturating_add},
+    call::{self, DeadlineOrigin, Request, Response},
     streaming::{ItemSource, Streaming},
 };
 
@@ -89,6 +89,10 @@ impl Resumption {
             tasks: JoinSet::new(),
         };
         stream.switch_to(response, mark);
+        if let Some(handler) = call::Context::current().filter(|_| !stream.received.is_empty()) {
+            handler.response_extras().has_nested_position = true;
+        }
+
         Ok(Response {
             kind: ResponseKind::Ok,
             payload: Bytes::new(),
@@ -164,6 +168,11 @@ impl ItemSource<Bytes> for ResumingStream {
     fn interruption(&self) -> Option<Status> {
         self.interruption.clone()
     }
+
+    fn take_position(self: Pin<&mut Self>) -> Option<Result<Bytes, Status>> {
+        let ReceivedItems::Last(last) = &self.received else { return None };
+        last.clone().map(Ok)
+    }
 }
 
 impl ResumingStream {
@@ -202,9 +211,17 @@ impl ResumingStream {
             }
             Event::Called(..) if self.open.is_some() => self.stay(),
 
-            Event::Called(Ok(error), _) => {
+            Event::Called(Ok(error), mark) => {
                 let text = error.print_error(self.request.layout).text;
-                return Err(self.abort(format_args!("the method returned an error: {text}")));
+                let message = format!("the method returned an error: {text}");
+                if !mark.was_not_executed() {
+                    return Err(self.abort(message));
+                }
+
+                let status = Status::with_code(Code::Aborted, Reason::Unspecified, Executed::No, message);
+                let step =
+                    self.schedule.handle_not_executed(Instant::now().into_std(), &status, fastrand::f64());
+                self.resume(step, status)?;
             }
             Event::Called(Err(status), _) => {
                 match self.schedule.handle_call_error(Instant::now().into_std(), &status, fastrand::f64()) {

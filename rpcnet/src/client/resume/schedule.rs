@@ -28,6 +28,10 @@ const BREAKS_MAX: u32 = 20;
 /// The time for which a stream waits for a server whose version and certificate fit. After an upgrade, none will return.
 const INCOMPATIBLE_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The time for which a stream waits while its method returns errors with `not_executed`. It covers the failover of a database. A method
+/// can also mark the rejection of a position in this way, and the reader must then get that error.
+const NOT_EXECUTED_WAIT_MAX: Duration = Duration::from_secs(60);
+
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -50,6 +54,7 @@ pub(super) struct ResumeSchedule {
     waits: u32,
     /// Since when all calls have found only incompatible servers.
     incompatible_since: Option<Instant>,
+    not_executed_since: Option<Instant>,
     /// The time for which it was open since the last failure, over all renewals of its credentials.
     open_time: Duration,
 }
@@ -69,7 +74,7 @@ impl ResumeSchedule {
 
     /// Handles the error that has ended a stream. `random` is in `0.0..1.0`.
     pub(super) fn handle_stream_error(&mut self, status: &Status, random: f64) -> Step {
-        self.incompatible_since = None;
+        (self.incompatible_since, self.not_executed_since) = (None, None);
 
         match (status.reason(), status.code()) {
             _ if is_closed_by_program(status) => Step::Fail,
@@ -106,6 +111,17 @@ impl ResumeSchedule {
                 Step::GiveUp(format!("no server could continue it for {INCOMPATIBLE_WAIT_MAX:?}"))
             }
             _ => Step::Fail,
+        }
+    }
+
+    /// Handles an error that the method has marked as not executed.
+    pub(super) fn handle_not_executed(&mut self, now: Instant, status: &Status, random: f64) -> Step {
+        self.incompatible_since = None;
+
+        if now < *self.not_executed_since.get_or_insert(now) + NOT_EXECUTED_WAIT_MAX {
+            self.wait(status, random)
+        } else {
+            Step::GiveUp(format!("no server has executed it for {NOT_EXECUTED_WAIT_MAX:?}"))
         }
     }
 
