@@ -185,8 +185,8 @@ pub(crate) fn handle_rejected_on_arrival(peer: Peer, status: &Status) {
     }
 }
 
-/// Returns whether the errors of a method are part of a protocol, such as the refusal of a node that is leaving.
-fn is_protocol_method(method: &str) -> bool {
+/// Returns whether RpcNet has added this method. Its errors are part of a protocol, such as the refusal of a node that is leaving.
+pub(crate) fn is_protocol_method(method: &str) -> bool {
     is_own_method(method) || [Schema::METHOD, "RegistryFeed/follow"].contains(&method)
 }
 
