@@ -4,6 +4,8 @@ services:
   compute:
     build: { context: .., dockerfile: deploy/Containerfile }
     deploy: { replicas: 3 }
+    # A restarted container keeps its host name, and so its place in the quorum.
+    entrypoint: [sh, -c, 'RPCNET_NODE_ID="$$HOSTNAME" exec /compute "$$@"', compute]
     # Only their owner can read the secrets.
     user: "${SECRETS_OWNER:?set it to the output of id -u}"
     volumes: ["../secrets/worker:/run/secrets/compute:ro"]

@@ -40,6 +40,8 @@ spec:
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: RPCNET_NODE_ID # a restarted container keeps its place in the quorum
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: RPCNET_MONITORING_TOKEN
               valueFrom: { secretKeyRef: { name: compute, key: monitoring.token } }
             - name: RPCNET_CLUSTER # optional, because a running cluster must keep its name
@@ -50,6 +52,7 @@ spec:
             - { name: RPCNET_SEEDS, value: "compute-nodes:7946" }
             - { name: RPCNET_SECURITY, value: /run/secrets/compute/security.toml }
             - { name: RPCNET_DRAIN_SECONDS, value: "20" }
+            - { name: TOKIO_WORKER_THREADS, value: "4" } # each thread needs memory to decode a request
           # ANCHOR_END: env
           ports:
             - { name: rpc, containerPort: 7001 }
@@ -131,5 +134,8 @@ spec:
         - podSelector:
             matchLabels: { rpcnet-cluster: compute }
       ports: [{ port: 7946 }, { port: 7946, protocol: UDP }]
-    # These ports check certificates and tokens. Add `from` to restrict them further.
-    - ports: [{ port: 7001 }, { port: 9090 }]
+    # Only pods in this namespace can call. For callers, an ingress or Prometheus in another namespace, add an entry such as
+    # `- namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }`.
+    - from:
+        - podSelector: {}
+      ports: [{ port: 7001 }, { port: 9090 }]

@@ -4,6 +4,7 @@
 
 mod buffers;
 mod decoding;
+mod deployed;
 mod records;
 
 use std::{env, process::Command, thread};

@@ -68,3 +68,6 @@ class ControlPlane(unittest.TestCase):
         command = ["docker-compose", "--file", DEPLOY / "compose.yaml", "--project-name=staging", "config", "--format=json"]
         services = json.loads(run("env", "SECRETS_OWNER=1000", *command))["services"]
         self.assertEqual(services["compute"]["environment"]["RPCNET_CLUSTER"], "staging")
+
+        entrypoint = [part.replace("$$", "$").replace("/compute", "printenv") for part in services["compute"]["entrypoint"]]
+        self.assertEqual(run("env", "HOSTNAME=3f9a", *entrypoint, "RPCNET_NODE_ID").strip(), "3f9a")

@@ -35,6 +35,10 @@ class Manifest(unittest.TestCase):
         opened = {(port["port"], port.get("protocol")) for rule in NETWORK_POLICY["spec"]["ingress"] for port in rule["ports"]}
         self.assertEqual(opened, {(port["containerPort"], port.get("protocol")) for port in CONTAINER["ports"]})
 
+    def test_the_network_policy_opens_nothing_to_other_namespaces(self) -> None:
+        for rule in NETWORK_POLICY["spec"]["ingress"]:
+            self.assertEqual({kind for source in rule.get("from", []) for kind in source}, {"podSelector"}, rule)
+
     def test_the_grace_period_covers_the_longest_shutdown(self):
         [drain] = [int(variable["value"]) for variable in CONTAINER["env"] if variable["name"] == "RPCNET_DRAIN_SECONDS"]
         self.assertEqual(POD["terminationGracePeriodSeconds"], CONTAINER["lifecycle"]["preStop"]["sleep"]["seconds"] + drain + 10)

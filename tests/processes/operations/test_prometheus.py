@@ -39,6 +39,8 @@ ALERT_CASES = {
     "RpcNetCertificateExpiring": ("rpc_certificate_expiry_timestamp_seconds", "", "700000x20", "600000x20"),
 }
 OTHER_SERIES = [
+    ("rpc_certificate_expiry_timestamp_seconds", 'identity="fresh for a day"', "86400x20"),
+    ("rpc_certificate_renewal_timestamp_seconds", 'identity="fresh for a day"', "69120x20"),
     ("cluster_members", 'state="alive", instance="other"', "2x20"),
     ("rpc_server_call_duration_seconds_count", 'rpc_status_code="OK"', "0+100x20"),
     ("rpc_client_call_duration_seconds_count", 'rpc_status_code="APP_ERROR"', "0+100x20"),

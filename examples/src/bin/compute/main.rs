@@ -2,6 +2,7 @@
 
 mod client;
 mod environment;
+mod memory;
 mod service;
 
 use clap::{Parser, Subcommand};
@@ -14,9 +15,6 @@ const CALLERS: [&str; 1] = ["spiffe://prod/clients/*"];
 
 /// The command `rpcnet` has this identity when it runs in the container of a worker.
 const WORKERS: &str = "spiffe://prod/workers/*";
-
-/// A quarter of the memory limit in `deploy/kubernetes.yaml`.
-const REQUEST_BYTES_MAX: usize = 128 << 20;
 
 /// Runs a worker. All settings come from environment variables.
 #[derive(Parser)]
@@ -44,7 +42,7 @@ async fn main() -> rpcnet::Result<()> {
 
 async fn run_worker(settings: AppBuilder) -> rpcnet::Result<()> {
     let is_secured = settings.security().is_some();
-    let settings = settings.with_server(|server| server.request_bytes_max(REQUEST_BYTES_MAX));
+    let settings = memory::limit(settings);
 
     let mut app = settings.tag("role", "compute").bind().await?.service(ComputeServer::new(ComputeService));
     if is_secured {
