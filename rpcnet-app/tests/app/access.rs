@@ -183,3 +183,30 @@ async fn a_relayed_report_follows_the_rules_of_its_own_worker() {
     let error = InventoryClient::new(replica).with(for_client).count().await.unwrap_err();
     assert_contains(error, &["may not call on behalf of others"]);
 }
+
+#[tokio::test]
+async fn a_warning_lists_the_methods_that_the_rules_have_missed() {
+    let secrets = Secrets::new();
+    let cases: [(&[&str], _); _] = [
+        (&["Inventory/count"], 1),
+        (&["Inventory/count", "*"], 0),
+        (&["Inventory/*"], 0),
+        (&["rpcnet/*"], 0),
+        (&[], 0),
+    ];
+
+    for (rules, expected) in cases {
+        let warnings = Warnings::capture();
+        let worker = app(&[("RPCNET_SECURITY", &secrets.file("workers"))]).bind().await.unwrap();
+        let worker = rules
+            .iter()
+            .fold(worker.service(InventoryServer::new(Stock(1))), |app, methods| app.allow(methods, CLIENTS));
+        let _worker = RunningApp::start(worker).await;
+
+        let lines = warnings.lines_with("have no access rule");
+        assert_eq!(lines.len(), expected, "{rules:?}: {lines:?}");
+        for line in lines {
+            assert_contains(line, &[r#"methods={"Inventory/reserve"}"#, r#"allow("*""#]);
+        }
+    }
+}

@@ -4,6 +4,7 @@
 
 mod access;
 mod callers;
+mod certificates;
 mod deployments;
 mod environment;
 mod errors;
@@ -11,10 +12,13 @@ mod gossip_keys;
 mod keys;
 mod method_limits;
 mod mistakes;
+#[cfg(unix)]
+mod open_files;
 mod orders;
 mod partitions;
 mod payments;
 mod platforms;
+mod quorum;
 mod readiness;
 mod resume;
 mod routes;

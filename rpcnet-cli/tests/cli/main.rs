@@ -9,6 +9,7 @@ mod generate;
 mod inspect;
 mod load;
 mod node;
+mod revoke;
 mod schema;
 mod secrets;
 mod test_cluster;

@@ -9,7 +9,7 @@ use rpcnet_cluster::Security;
 
 use crate::test_cluster::{Output, TestCluster, rpcnet};
 
-fn secrets(folder: &Path, arguments: &[&str]) -> Output {
+pub(crate) fn secrets(folder: &Path, arguments: &[&str]) -> Output {
     Output::of(rpcnet(&["secrets"]).args(arguments).current_dir(folder))
 }
 
@@ -246,4 +246,15 @@ fn works_with_the_authority_of_the_script_in_deploy() {
     secrets(&folder, &["issue", ".", "--client", "ops"]).expect(0, &["spiffe://prod/clients/ops"]);
     let security = cluster.security_file("ops");
     cluster.run(&["call", "Orders/worker", "--security", security.to_str().unwrap()]).expect(0, &["shop-1"]);
+}
+
+#[test]
+fn a_fresh_certificate_for_one_day_is_no_problem() {
+    let mut cluster = TestCluster::new();
+    fs::remove_dir_all(cluster.secrets.path().join("worker")).unwrap();
+    secrets(cluster.secrets.path(), &["issue", ".", "--worker", "worker", "--days", "1"]).expect(0, &[]);
+
+    let _worker = cluster.start("shop-1", "app");
+    cluster.wait_for(&["call", "Orders/worker"], &["shop-1"]);
+    cluster.run(&["why", "shop-1"]).expect(0, &[]);
 }

@@ -50,7 +50,7 @@ pub(super) fn start_position(method: &MethodDescriptor, items: &mut Streaming<By
 
     let cause = match items.take_position() {
         Some(Ok(position)) => return Some(position),
-        Some(Err(status)) => status.error_text().to_string(),
+        Some(Err(status)) => status.error_text(),
         None if context.response_extras().has_nested_position => {
             "the method has copied the items to a new stream".to_owned()
         }

@@ -425,6 +425,12 @@ class StreamRules(Scenario):
             nodes = [self.node(events("data: 2\n\n", ACCEPTED)), self.node(error), self.node(last)]
             self.check(nodes, TOKENS, {"items": [2], "reason": reason})
 
+    def test_a_continuation_waits_while_its_method_is_not_executed(self) -> None:
+        for status in [422, 500, 503]:
+            refusals = [fail(status, "MethodError", "no")] * 12
+            node = self.node(events("data: 2\n\n", ACCEPTED), *refusals, events("data: 4\n\n" + END, ACCEPTED))
+            self.check([node], TOKENS, {"items": [2, 4], "error": "absent"})
+
     def test_the_reader_can_end_an_interrupted_stream(self):
         node = self.node(events("data: 2\n\n" + HANDOVER, ACCEPTED))
         self.check([node], TOKENS, {"items": [2], "reason": "Draining"}, on_interruption="raise")

@@ -1,6 +1,7 @@
 //! Deployments and passing trouble that callers do not notice.
 
 mod drains;
+mod relays;
 mod starts;
 mod subscriptions;
 
@@ -43,6 +44,7 @@ type Token = (u32, Uuid, Uuid);
 #[derive(Clone, Copy, PartialEq)]
 enum Trouble {
     RejectsCalls,
+    DoesNotExecute,
     FailsStreams,
     Silent,
 }
@@ -69,6 +71,9 @@ impl Model for Handler {
     async fn answer(&self, seconds: u32, after: Option<Token>) -> rpcnet::Result<Streaming<Token>> {
         if self.has(Trouble::RejectsCalls) {
             return Err("no database".into());
+        }
+        if self.has(Trouble::DoesNotExecute) {
+            return Err(Context::current().unwrap().not_executed("no database".into()));
         }
 
         let (sender, tokens) = Streaming::channel(1);

@@ -269,7 +269,7 @@ async fn lasts_only_while_its_credentials_are_renewed() {
 }
 
 #[rpc_trait]
-trait Versions {
+pub(super) trait Versions {
     /// Without a position, returns the versions from now on.
     #[rpc(read, resume = "after")]
     async fn watch(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
@@ -295,7 +295,7 @@ impl Versions for Publisher {
 }
 
 /// Starts a worker with a task that publishes a new version every 10 s since `epoch`.
-async fn start_publisher(cluster: &TestCluster, label: &str, epoch: Instant) -> TestApp {
+pub(super) async fn start_publisher(cluster: &TestCluster, label: &str, epoch: Instant) -> TestApp {
     let (latest, receiver) = watch::channel(0);
     let publish = async move {
         while latest.send(epoch.elapsed().as_secs() / 10).is_ok() {
@@ -365,4 +365,39 @@ async fn does_not_look_complete_to_a_channel_or_over_http_when_a_task_feeds_it()
     let of_http = http_stream(&worker, "Versions/watch", "{}").await;
     worker.drain().await.unwrap();
     assert_contains(of_http.await.unwrap(), &["data: 5\n", "event: error", "Draining"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_while_its_method_returns_errors_that_are_not_executed() {
+    for outage in [SECOND, 45 * SECOND] {
+        let (cluster, program) = (new_cluster(), Program::default());
+        let [first, ..] = program.start(&cluster, ["a", "b", "c"]).await;
+        let of_caller = Readers::start(&caller(&cluster).await, 30, 5).await;
+        let of_channel = Readers::start(&channel(&cluster, &first), 3, 5).await;
+
+        *program.handler.trouble.lock() = Some(Trouble::DoesNotExecute);
+        first.kill();
+        program.start(&cluster, ["a"]).await;
+        sleep(outage).await;
+        *program.handler.trouble.lock() = None;
+
+        of_caller.finish(outage + 10 * SECOND).await;
+        of_channel.finish(outage + 10 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gets_the_error_of_a_method_that_never_executes_it() {
+    let (cluster, program) = (new_cluster(), Program::default());
+    let [first] = program.start(&cluster, ["a"]).await;
+    let mut tokens = ModelClient::new(caller(&cluster).await).answer(5, None).await.unwrap();
+
+    *program.handler.trouble.lock() = Some(Trouble::DoesNotExecute);
+    first.kill();
+    program.start(&cluster, ["a"]).await;
+
+    timeout(50 * SECOND, tokens.next()).await.unwrap_err();
+    assert_contains(tokens.interruption().unwrap(), &["no database"]);
+    let error = timeout(30 * SECOND, tokens.next()).await.unwrap().unwrap().unwrap_err();
+    assert_contains(error, &["cannot resume the stream", "no database"]);
 }

@@ -31,7 +31,7 @@ pub struct SimulationConfig {
 }
 
 /// The names and descriptions of all scenarios.
-pub const SCENARIOS: [(&str, &str); 34] = [
+pub const SCENARIOS: [(&str, &str); 37] = [
     ("steady", "no faults for a minute"),
     ("quiet", "no faults for an hour"),
     ("bootstrap", "all nodes start at once with one seed node"),

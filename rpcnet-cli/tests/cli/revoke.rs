@@ -1,0 +1,107 @@
+//! `rpcnet secrets revoke`, and the lists of OpenSSL.
+
+use std::{fs, path::Path};
+
+use rpcnet::{Channel, Server};
+use rpcnet_cluster::Security;
+
+use crate::{secrets::secrets, test_cluster::TestCluster};
+
+/// Returns whether a server with the files of `worker` rejects each of these folders as revoked.
+async fn are_revoked<const N: usize>(folder: &Path, callers: [&str; N]) -> [bool; N] {
+    let tls = |name: &str| Security::from_file(folder.join(name).join("security.toml")).unwrap().tls();
+    let server = Server::builder().transport(tls("worker")).bind("127.0.0.1:0").await.unwrap();
+    let address = server.local_addr();
+    tokio::spawn(server.serve());
+
+    let mut revoked = [false; N];
+    for (is_revoked, caller) in revoked.iter_mut().zip(callers) {
+        let result = Channel::builder(address.clone()).transport(tls(caller)).connect().await;
+        *is_revoked =
+            result.inspect_err(|error| assert!(error.to_string().contains("revoked"), "{error}")).is_err();
+    }
+    revoked
+}
+
+#[tokio::test]
+async fn one_list_collects_all_revocations_and_spares_a_renewed_certificate() {
+    let cluster = TestCluster::new();
+    let folder = cluster.secrets.path();
+
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &["clients/caller", "ca.crt"]);
+    secrets(folder, &["issue", ".", "--caller", "caller", "--out", "renewed"]).expect(0, &[]);
+    assert_eq!(are_revoked(folder, ["caller", "client", "renewed"]).await, [true, false, false]);
+
+    secrets(folder, &["revoke", "client/tls.crt", "."]).expect(0, &["gossip key"]);
+    let repeated = secrets(folder, &["revoke", "client", ".", "--json"]).json();
+    assert_eq!(repeated["files"].as_array().unwrap().len(), 5);
+    assert_eq!(are_revoked(folder, ["caller", "client", "renewed"]).await, [true, true, false]);
+    assert_eq!(
+        fs::read_to_string(folder.join("renewed/ca.crt")).unwrap().matches("BEGIN X509 CRL").count(),
+        1
+    );
+}
+
+#[test]
+fn changes_nothing_for_a_wrong_file_and_keeps_the_text_of_a_second_authority() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| secrets(folder.path(), arguments);
+    let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+    run(&["init"]).expect(0, &[]);
+    run(&["init", "other"]).expect(0, &[]);
+
+    run(&["revoke", "other/caller"]).expect(2, &["has not issued"]);
+    run(&["revoke", "secrets/ca.crt"]).expect(2, &["the authority itself"]);
+    run(&["revoke", "secrets/caller/tls.key"]).expect(2, &["has no certificate"]);
+    run(&["revoke", "missing"]).expect(2, &["missing"]);
+    assert!(!read("secrets/ca.crt").contains("X509 CRL"));
+
+    run(&["revoke", "other/caller", "other"]).expect(0, &[]);
+    fs::write(folder.path().join("secrets/worker/ca.crt"), read("other/ca.crt") + &read("secrets/ca.crt"))
+        .unwrap();
+    run(&["revoke", "secrets/caller"]).expect(0, &[]);
+    assert_eq!(read("secrets/worker/ca.crt"), read("other/ca.crt") + &read("secrets/ca.crt"));
+}
+
+#[cfg(unix)]
+mod openssl {
+    use super::*;
+    use crate::test_cluster::Output;
+
+    fn shell(folder: &Path, script: &str) -> Output {
+        Output::of(std::process::Command::new("bash").args(["-ec", script]).current_dir(folder))
+    }
+
+    #[tokio::test]
+    #[ignore = "needs OpenSSL"]
+    async fn both_programs_read_the_lists_of_the_other() {
+        let cluster = TestCluster::new();
+        let folder = cluster.secrets.path();
+        let revoke = r"
+            printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n' >ca.cnf
+            touch index; echo 01 >number
+            ca='openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key'
+            $ca -revoke caller/tls.crt -crl_reason keyCompromise
+            $ca -gencrl -crlsec 1 >>worker/ca.crt";
+        shell(folder, revoke).expect(0, &[]);
+        assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, false]);
+
+        secrets(folder, &["revoke", "client", "."]).expect(0, &[]);
+        let verify =
+            |name| shell(folder, &format!("openssl verify -crl_check -CAfile ca.crt {name}/tls.crt"));
+        verify("worker").expect(0, &["OK"]);
+        verify("caller").expect(2, &["revoked"]);
+        verify("client").expect(2, &["revoked"]);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs OpenSSL"]
+    async fn an_authority_without_the_usage_for_lists_can_revoke() {
+        let folder = tempfile::tempdir().unwrap();
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/create-secrets");
+        shell(folder.path(), &format!("bash <(sed s/,cRLSign// '{script}') secrets")).expect(0, &[]);
+
+        secrets(folder.path(), &["revoke", "secrets/client"]).expect(0, &["lacks the key usage `cRLSign`"]);
+        assert_eq!(are_revoked(&folder.path().join("secrets"), ["client", "worker"]).await, [true, false]);
+    }
+}
