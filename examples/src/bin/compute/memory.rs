@@ -3,6 +3,7 @@
 use rpcnet::Limits;
 use rpcnet_app::AppBuilder;
 
+// ANCHOR: limits
 /// A quarter of the memory.
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
@@ -10,9 +11,8 @@ const REQUEST_BYTES_MAX: usize = 128 << 20;
 const MESSAGE_BYTES_MAX: u32 = 1 << 20;
 
 pub(crate) fn limit(settings: AppBuilder) -> AppBuilder {
-    // ANCHOR: limits
     let mut limits = Limits::default();
     limits.message_bytes_max = MESSAGE_BYTES_MAX;
     settings.with_server(move |server| server.limits(limits).request_bytes_max(REQUEST_BYTES_MAX))
-    // ANCHOR_END: limits
 }
+// ANCHOR_END: limits
