@@ -1,8 +1,10 @@
 //! Missing members that will not return: those that were leaving, and those at whose address another member now runs.
 //!
-//! They stop counting only if **all** missing members are of these kinds. It would be wrong to remove a single one, although its process
+//! They stop counting only if **all** missing members are of one kind. It would be wrong to remove a single one, although its process
 //! has ended: the other side of a partition can have kept its quorum while it lost that member. If all are gone, the other side could only
 //! consist of processes that this node has never met. A restart with the same id has that risk too.
+//!
+//! The kinds do not mix, because a leaving member can still run, and keep the quorum after its witness has left.
 //!
 //! A refused connection is not enough, because a firewall can send it.
 
@@ -31,11 +33,14 @@ impl PartitionDetector {
         let has_successor = |member: &LostMember| {
             (view.member_at)(member.addr).is_some_and(|id| !baseline.joined_at.contains_key(&id))
         };
-        let is_gone = |member: &LostMember| member.is_leaving || lacks_quorum && has_successor(member);
+        let holds_for_all = |is_gone: &&dyn Fn(&LostMember) -> bool| {
+            baseline.lost.values().all(is_gone)
+                && baseline.lost_newcomers.values().all(|member| member.had_just_joined || is_gone(member))
+        };
 
-        if baseline.lost.values().all(is_gone)
-            && baseline.lost_newcomers.values().all(|member| member.had_just_joined || is_gone(member))
-        {
+        let kinds: [&dyn Fn(&LostMember) -> bool; 2] =
+            [&|member| member.is_leaving, &|member| lacks_quorum && has_successor(member)];
+        if let Some(is_gone) = kinds.into_iter().find(holds_for_all) {
             let newcomers = baseline.lost_newcomers.extract_if(.., |_, member| is_gone(member));
             let left = std::mem::take(&mut baseline.lost).into_iter().chain(newcomers);
             self.outputs.extend(left.map(|(id, _)| PartitionOutput::MarkLeft(id)));

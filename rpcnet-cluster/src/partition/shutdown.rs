@@ -2,7 +2,7 @@
 //!
 //! They could also run on the other side of a partition, and be its majority. Three rules keep the quorum on one side:
 //!
-//! * A staying node declares that the missing members have left only if **all** of them were leaving or have ended; see `departure`.
+//! * A staying node declares that the missing members have left only if **all** of them were leaving; see `departure`.
 //! * A leaving node that misses a member holds the quorum only while it reaches a *witness*: a staying process that it knew before
 //!   its announcement. The other side then misses that witness, so the first rule does not apply there.
 //! * The other side does not miss the replacements of leaving nodes, because it has never met them. If a staying node goes silent, they

@@ -25,7 +25,7 @@ pub(super) fn replaced(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script
     script.then(secs(30), ScriptAction::RequireConvergence)
 }
 
-/// The majority of a split shrinks slowly to one node, and keeps its quorum. The minority sees a successor of each killed node, and must
+/// The majority of a split shrinks slowly to one node, which may be draining. The minority sees a successor of each killed node, and must
 /// not get a second quorum.
 pub(super) fn replaced_in_split(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
     let count = rng.usize((nodes / 2 + 1).min(nodes - 1)..nodes);
@@ -35,15 +35,17 @@ pub(super) fn replaced_in_split(nodes: usize, loss: Option<f64>, rng: &mut Rng) 
     let mut script = settled_script(nodes, loss.or(Some(rng.f64() * 0.1)))
         .at_once(ScriptAction::ExcuseAllFaults)
         .at_once(ScriptAction::RejectBlockedPackets(rng.bool()))
-        .at_once(ScriptAction::Split { sides: vec![Vec::new(), majority.clone()], bridged: false });
+        .at_once(ScriptAction::AnnounceShutdown(if rng.bool() { vec![majority[0]] } else { Vec::new() }))
+        .then(secs(3), ScriptAction::Split { sides: vec![Vec::new(), majority.clone()], bridged: false });
     script.node_count += count;
 
     // The node with the lowest id stays, because it wins the last tie.
     for (node, &predecessor) in (nodes as u32..).zip(&majority[1..]) {
-        let kill = if rng.bool() { ScriptAction::Crash } else { ScriptAction::Exit };
+        let stop = [ScriptAction::Crash, ScriptAction::Exit, ScriptAction::Leave][rng.usize(..3)];
         script = script
-            .then(secs(rng.u64(15..30)), kill(vec![predecessor]))
-            .then(ms(rng.u64(..3_000)), ScriptAction::StartAtAddressOf { node, predecessor });
+            .then(secs(rng.u64(15..30)), stop(vec![predecessor]))
+            .then(ms(rng.u64(..3_000)), ScriptAction::Exit(vec![predecessor]))
+            .at_once(ScriptAction::StartAtAddressOf { node, predecessor });
     }
     script.then(secs(40), ScriptAction::HealNetwork).then(secs(80), ScriptAction::RequireConvergence)
 }
