@@ -35,7 +35,7 @@ fn limit() -> Option<usize> {
 }
 
 /// Returns the connections of an RPC port that leave files for health checks, gossip and stores.
-pub fn rpc_share() -> Option<usize> {
+pub(crate) fn rpc_share() -> Option<usize> {
     limit().map(|files| files - files / 8)
 }
 
@@ -46,14 +46,18 @@ pub fn http_share() -> Option<usize> {
 
 /// Reports a shortage if it is the cause of a failed accept.
 pub fn handle_accept_error(error: &io::Error) {
+    if is_shortage(error) {
+        SHORTAGE.notify_waiters();
+    }
+}
+
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
     #[cfg(unix)]
     let codes = [Errno::EMFILE as i32, Errno::ENFILE as i32];
     #[cfg(not(unix))]
     let codes = [];
 
-    if error.raw_os_error().is_some_and(|code| codes.contains(&code)) {
-        SHORTAGE.notify_waiters();
-    }
+    error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// Waits for the first shortage after this call.

@@ -40,7 +40,7 @@ async fn an_unreadable_list_stops_nothing_and_ends_no_revocation() {
     site.set_lists(&[UNREADABLE.into(), site.authority.list(3)]);
     let server = site.serve(1).await;
 
-    site.set_lists(&[UNREADABLE.into()]);
+    site.set_lists(&[site.authority.list(9), UNREADABLE.into()]);
     sleep(11 * SECOND).await;
     client(site.tls(2), &server).write(0).await.unwrap();
     assert_revoked(site.tls(3), &server).await;
@@ -66,4 +66,17 @@ async fn a_revoked_worker_logs_it_and_is_refused_by_name_and_by_identity() {
     .await;
     assert_revoked(site.tls(2), &server).await;
     assert_contains(warnings.text(), &["the certificate of this process is revoked", "spiffe://site/21"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_applies_although_the_certificate_of_the_worker_cannot_be_reloaded() {
+    let site = Site::new();
+    let server = site.serve(1).await;
+
+    site.issue_until(1, &site.authority, SystemTime::now() - HOUR);
+    site.set_lists(&[site.authority.list(3)]);
+    sleep(11 * SECOND).await;
+
+    client(site.tls(2), &server).write(0).await.unwrap();
+    assert_revoked(site.tls(3), &server).await;
 }

@@ -13,6 +13,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     sync::mpsc,
     task::JoinHandle,
+    time::{Instant, sleep_until},
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use webpki::KeyUsage;
@@ -21,7 +22,7 @@ use super::{
     TlsInner, certificate, distrust::RetireHook, error, handshakes::PendingHandshakes,
     stream::EncryptedStream,
 };
-use crate::base::text::Printable;
+use crate::base::{open_files, text::Printable};
 use crate::transport::{
     ACCEPT_RETRY_DELAY, AcceptedConnection, Address, BoxStream, Identity, Listener, Peer,
     QUEUED_CONNECTIONS_MAX,
@@ -85,22 +86,28 @@ async fn run_accept_loop(
     ready_connections: mpsc::Sender<io::Result<AcceptedConnection>>,
 ) {
     let mut handshakes = PendingHandshakes::default();
+    let mut paused_until = None;
     loop {
         let result = tokio::select! {
             established = handshakes.join_next() => Ok(established),
-            accepted = poll_fn(|cx| poll_shared_listener(&listener, cx)) => match accepted {
+            () = sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => {
+                paused_until = None;
+                continue;
+            }
+            accepted = poll_fn(|cx| poll_shared_listener(&listener, cx)), if paused_until.is_none() => match accepted {
                 Ok(accepted) => {
                     handshakes.spawn(tls.settings.handshakes_max, handshake_with_timeout(accepted, Arc::clone(&tls), None));
                     continue;
                 }
                 // The server pauses after each error, so a queue of them would delay the next connections for minutes.
-                Err(error) => {
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                Err(error) if open_files::is_shortage(&error) => {
+                    paused_until = Some(Instant::now() + ACCEPT_RETRY_DELAY);
                     if ready_connections.capacity() < QUEUED_CONNECTIONS_MAX {
                         continue;
                     }
                     Err(error)
                 }
+                Err(error) => Err(error),
             },
         };
         if ready_connections.send(result).await.is_err() {

@@ -63,6 +63,8 @@ pub(super) struct LoadedConfig {
     pub(super) expiry: Option<Expiry>,
     /// `None` without roots.
     pub(super) trust: Option<Arc<Trust>>,
+    /// Stays in use with new roots if its files become invalid.
+    pub(super) local: Option<LocalCertificate>,
     /// Whether the local certificate or one of the roots was created for development.
     pub(super) is_development: bool,
 }
@@ -83,8 +85,22 @@ impl PemSources {
     }
 }
 
+impl PemContents {
+    pub(super) fn local_certificate(
+        &self,
+        provider: &Arc<CryptoProvider>,
+        now: SystemTime,
+    ) -> Result<Option<LocalCertificate>, TlsError> {
+        self.certificate_and_key
+            .as_ref()
+            .map(|(chain, key)| LocalCertificate::new(chain, key, provider, now))
+            .transpose()
+    }
+}
+
 /// The certificate of this client or server after all checks.
-struct LocalCertificate {
+#[derive(Debug, Clone)]
+pub(super) struct LocalCertificate {
     certified_key: Arc<CertifiedKey>,
     identity: Option<Identity>,
     expiry: Expiry,
@@ -93,20 +109,15 @@ struct LocalCertificate {
 
 impl LoadedConfig {
     pub(super) fn new(
-        contents: &PemContents,
+        local: Option<LocalCertificate>,
+        roots: Option<&PemText>,
         previous: Option<&Self>,
         settings: &TlsSettings,
         provider: &Arc<CryptoProvider>,
-        now: SystemTime,
     ) -> Result<Self, TlsError> {
-        let local = contents
-            .certificate_and_key
-            .as_ref()
-            .map(|(chain, key)| LocalCertificate::new(chain, key, provider, now))
-            .transpose()?;
         let previous = previous.and_then(|previous| previous.trust.as_deref());
         let parse = |text| Trust::parse(text, previous, provider.signature_verification_algorithms);
-        let trust = contents.roots.as_ref().map(parse).transpose()?.map(Arc::new);
+        let trust = roots.map(parse).transpose()?.map(Arc::new);
 
         let is_development = local.as_ref().is_some_and(|local| local.is_development)
             || trust.as_ref().is_some_and(|trust| trust.is_development);
@@ -123,7 +134,8 @@ impl LoadedConfig {
                 .map(|local| build_server_config(local, client_verifier.clone(), settings, provider)),
             client_verifier,
             identity: local.as_ref().and_then(|local| local.identity.clone()),
-            expiry: local.map(|local| local.expiry),
+            expiry: local.as_ref().map(|local| local.expiry),
+            local,
             trust,
             is_development,
         })

@@ -148,7 +148,8 @@ impl Tls {
         // ones.
         let provider = Arc::new(provider());
         let contents = sources.read()?;
-        let loaded = LoadedConfig::new(&contents, None, &settings, &provider, now)?;
+        let local = contents.local_certificate(&provider, now)?;
+        let loaded = LoadedConfig::new(local, contents.roots.as_ref(), None, &settings, &provider)?;
         let status = TlsStatus { expires_at: loaded.expires_at(), ..TlsStatus::default() };
         let can_roots_change = sources.roots.as_ref().is_some_and(Pem::is_file);
         let inner = TlsInner {
@@ -251,13 +252,15 @@ impl TlsInner {
         Arc::clone(&self.loaded_config.read())
     }
 
-    /// Starts the periodic reload, unless its task is running.
+    /// Starts the periodic reload and the check of the expiry, unless their task is running.
     fn start_reload_task(self: &Arc<Self>) {
         let mut task = self.reload_task.lock();
         // The task ends with its runtime. This call may run on a later one.
         if task.as_ref().is_none_or(JoinHandle::is_finished) {
             let interval = self.settings.reload_interval;
-            *task = Some(tokio::spawn(reload::reload_periodically(Arc::downgrade(self), interval)));
+            let reloads = reload::reload_periodically(Arc::downgrade(self), interval);
+            let logs = reload::log_expiry(Arc::downgrade(self), interval);
+            *task = Some(tokio::spawn(async { _ = tokio::join!(reloads, logs) }));
         }
     }
 

@@ -10,8 +10,12 @@ use tokio::time::Instant;
 use super::{
     TlsError, TlsInner,
     expiry::ExpiryLog,
-    loaded_config::{LoadedConfig, PemContents},
+    loaded_config::{LoadedConfig, LocalCertificate, PemContents},
+    pem::{Pem, PemText},
 };
+
+/// A program that calls `reload` itself can set an endless `reload_interval`.
+const EXPIRY_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// The state of the certificates that [`Tls`](super::Tls) uses.
 #[derive(Debug, Clone, Default)]
@@ -41,36 +45,62 @@ impl TlsInner {
     pub(super) fn reload(&self) -> Result<bool, TlsError> {
         // Locked before reading, so that a concurrent reload cannot replace new contents with old ones.
         let mut contents_in_use = self.contents_in_use.lock();
+        let result = self.reload_all(&mut contents_in_use);
+
+        // An expired or half replaced certificate of this process must not keep a revoked peer in.
+        if result.is_err()
+            && let Some(Ok(roots)) = self.sources.roots.as_ref().map(Pem::read)
+            && contents_in_use.roots.as_ref() != Some(&roots)
+            && let Ok(revocation_lists) =
+                self.apply(self.loaded_config().local.clone(), Some(&roots), &contents_in_use)
+        {
+            contents_in_use.roots = Some(roots);
+            tracing::info!(revocation_lists, "roots reloaded");
+        }
+        result
+    }
+
+    fn reload_all(&self, contents_in_use: &mut PemContents) -> Result<bool, TlsError> {
         let contents = self.sources.read()?;
         if *contents_in_use == contents {
             // The previous files were restored.
             self.status.send_if_modified(|status| status.error.take().is_some());
             return Ok(false);
         }
-        self.apply_contents(&contents, contents.roots != contents_in_use.roots)?;
+
+        let local = contents.local_certificate(&self.provider, SystemTime::now())?;
+        let revocation_lists = self.apply(local, contents.roots.as_ref(), contents_in_use)?;
         *contents_in_use = contents;
-        Ok(true)
-    }
 
-    fn apply_contents(&self, contents: &PemContents, has_new_roots: bool) -> Result<(), TlsError> {
-        let previous = self.loaded_config();
-        let loaded =
-            LoadedConfig::new(contents, Some(&previous), &self.settings, &self.provider, SystemTime::now())?;
-        loaded.log_problems();
-
-        let (expires_at, trust) = (loaded.expires_at(), loaded.trust.clone());
-        let revocation_lists = trust.as_ref().map_or(0, |trust| trust.list_count());
-        *self.loaded_config.write() = Arc::new(loaded);
-
-        // In this order, each connection has the new roots in its handshake, or learns of them.
-        if has_new_roots && let (Some(changes), Some(trust)) = (&self.trust_changes, trust) {
-            changes.send_replace(trust);
-        }
+        let expires_at = self.loaded_config().expires_at();
         self.status.send_modify(|status| {
             *status = TlsStatus { reloads: status.reloads + 1, error: None, expires_at };
         });
         tracing::info!(revocation_lists, "certificates reloaded");
-        Ok(())
+        Ok(true)
+    }
+
+    /// Replaces the configuration, and returns the number of its revocation lists.
+    fn apply(
+        &self,
+        local: Option<LocalCertificate>,
+        roots: Option<&PemText>,
+        replaced: &PemContents,
+    ) -> Result<usize, TlsError> {
+        let loaded =
+            LoadedConfig::new(local, roots, Some(&self.loaded_config()), &self.settings, &self.provider)?;
+        loaded.log_problems();
+
+        let trust = loaded.trust.clone();
+        *self.loaded_config.write() = Arc::new(loaded);
+
+        // In this order, each connection has the new roots in its handshake, or learns of them.
+        if roots != replaced.roots.as_ref()
+            && let (Some(changes), Some(trust)) = (&self.trust_changes, &trust)
+        {
+            changes.send_replace(Arc::clone(trust));
+        }
+        Ok(trust.map_or(0, |trust| trust.list_count()))
     }
 
     /// Reads the files again. Logs a failure and stores it in the status, once per message.
@@ -86,25 +116,30 @@ impl TlsInner {
     }
 }
 
-/// Checks the expiry and reloads changed files every `interval`, until the last [`Tls`](super::Tls) handle is dropped.
+/// Reloads changed files every `interval`, until the last [`Tls`](super::Tls) handle is dropped.
 ///
 /// Compares the contents instead of watching the files: notifications do not cover every way to replace a file (a symbolic
 /// link that changes, a parent directory, a network volume), and reading three small files is cheap.
 pub(super) async fn reload_periodically(tls: Weak<TlsInner>, interval: Duration) {
-    let mut log = ExpiryLog::default();
+    while tls.upgrade().is_some_and(|tls| tls.sources.has_files()) {
+        tokio::time::sleep(interval).await;
+        let Some(tls) = tls.upgrade() else { return };
+        // Reading from a network volume can block.
+        let _ = tokio::task::spawn_blocking(move || tls.reload_and_report()).await;
+    }
+}
+
+/// Checks the certificate in use, until the last handle is dropped.
+pub(super) async fn log_expiry(tls: Weak<TlsInner>, interval: Duration) {
     // A program often loads its certificates before it has a log.
     tls.upgrade().inspect(|tls| tls.loaded_config().log_problems());
 
-    while let Some(loaded) = tls.upgrade().map(|tls| tls.loaded_config()) {
-        if let Some(expiry) = loaded.expiry {
-            log.update(Instant::now().into_std(), SystemTime::now(), expiry, loaded.identity.as_ref());
-        }
+    let mut log = ExpiryLog::default();
+    while let Some(loaded) = tls.upgrade().map(|tls| tls.loaded_config())
+        && let Some(expiry) = loaded.expiry
+    {
+        log.update(Instant::now().into_std(), SystemTime::now(), expiry, loaded.identity.as_ref());
         drop(loaded);
-        tokio::time::sleep(interval).await;
-
-        if let Some(tls) = tls.upgrade().filter(|tls| tls.sources.has_files()) {
-            // Reading from a network volume can block.
-            let _ = tokio::task::spawn_blocking(move || tls.reload_and_report()).await;
-        }
+        tokio::time::sleep(interval.min(EXPIRY_CHECK_INTERVAL_MAX)).await;
     }
 }

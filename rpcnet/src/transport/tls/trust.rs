@@ -30,6 +30,8 @@ pub(super) struct Trust {
     pub(super) is_development: bool,
     /// They also apply after their `nextUpdate`, because a revocation does not end.
     lists: Vec<Arc<CertRevocationList<'static>>>,
+    /// The lists of the last file without an unreadable one, or else those of the first file.
+    last_complete: Vec<Arc<CertRevocationList<'static>>>,
     /// The number of a list in the file, and its fault.
     unreadable_list: Option<(usize, webpki::Error)>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -58,15 +60,24 @@ impl Trust {
         }
 
         // The unreadable list may have replaced one whose certificates must stay revoked.
-        if let Some(previous) = previous.filter(|_| unreadable_list.is_some()) {
-            let is_replaced =
-                |old: &CertRevocationList<'_>| lists.iter().any(|new| new.issuer() == old.issuer());
-            let kept = Vec::from_iter(previous.lists.iter().filter(|old| !is_replaced(old)).cloned());
-            lists.extend(kept);
-        }
+        let last_complete = match previous.filter(|_| unreadable_list.is_some()) {
+            Some(previous) => {
+                lists.extend_from_slice(&previous.last_complete);
+                previous.last_complete.clone()
+            }
+            None => lists.clone(),
+        };
 
         let origin = text.origin.clone();
-        Ok(Self { roots: Arc::new(roots), is_development, lists, unreadable_list, algorithms, origin })
+        Ok(Self {
+            roots: Arc::new(roots),
+            is_development,
+            lists,
+            last_complete,
+            unreadable_list,
+            algorithms,
+            origin,
+        })
     }
 
     pub(super) fn log_unreadable_list(&self) {
