@@ -431,8 +431,8 @@ impl AppBuilder {
     async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
         let mut server =
             Server::builder().serve_schema().replay_until_expiry(self.environment.replay_until_expiry);
-        if let Some(share) = open_files::rpc_share().filter(|_| !self.is_simulated) {
-            server = server.connections_max(share.min(Server::CONNECTIONS_MAX_DEFAULT));
+        if !self.is_simulated {
+            server = server.within_open_files();
         }
 
         #[cfg(feature = "otel")]

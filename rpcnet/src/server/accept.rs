@@ -72,9 +72,9 @@ impl AcceptLoop {
             replay_until_expiry,
             ..
         } = settings;
+        let table = ConnectionTable::new(connections_max).with_total(settings.total_connections_max());
         let dispatcher = RequestDispatcher::new(router, settings, Instant::now().into_std());
         let (tasks, connections) = (JoinSet::new(), BTreeMap::new());
-        let table = ConnectionTable::new(connections_max);
         Self {
             listener: Some(listener),
             local_connections: None,

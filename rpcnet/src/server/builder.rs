@@ -543,6 +543,14 @@ impl ServerBuilder {
     /// A closed connection counts until the last of its handlers has stopped.
     pub fn connections_max(mut self, connections: usize) -> Self {
         self.settings.connections_max = connections;
+        self.settings.files_max = usize::MAX;
+        self
+    }
+
+    /// Lowers the default of `connections_max` to the files that the process may open. For `rpcnet-app`, whose transports need files.
+    #[doc(hidden)]
+    pub fn within_open_files(mut self) -> Self {
+        self.settings.files_max = crate::base::open_files::rpc_share().unwrap_or(usize::MAX);
         self
     }
 

@@ -18,6 +18,8 @@ const CHECKS_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct ConnectionTable<K> {
     connections_max: usize,
+    /// At most `connections_max`, from which the share of a network follows.
+    total_max: usize,
     connections: BTreeMap<K, Entry>,
     by_time: BTreeSet<(Instant, K)>,
     by_network: BTreeMap<IpAddr, BTreeSet<(Instant, K)>>,
@@ -57,6 +59,7 @@ impl<K: Copy + Ord> ConnectionTable<K> {
     pub(super) fn new(connections_max: usize) -> Self {
         Self {
             connections_max,
+            total_max: connections_max,
             connections: BTreeMap::new(),
             by_time: BTreeSet::new(),
             by_network: BTreeMap::new(),
@@ -98,6 +101,10 @@ impl<K: Copy + Ord> ConnectionTable<K> {
         }
     }
 
+    pub(super) fn with_total(self, total_max: usize) -> Self {
+        Self { total_max, ..self }
+    }
+
     /// Returns whether a connection from `peer` can be accepted. If a limit is reached, selects the connection that has been idle
     /// longest: from the same network if that has reached its share, and otherwise from all.
     ///
@@ -112,11 +119,11 @@ impl<K: Copy + Ord> ConnectionTable<K> {
         let full_network = client_network(peer).filter(|network| {
             self.by_network.get(network).is_some_and(|connections| connections.len() >= network_max)
         });
-        if full_network.is_none() && self.len() < self.connections_max {
+        if full_network.is_none() && self.len() < self.total_max {
             return Room::Free;
         }
 
-        let limit = if full_network.is_some() { network_max } else { self.connections_max };
+        let limit = if full_network.is_some() { network_max } else { self.total_max };
         self.longest_idle(full_network, now, idle_since).map_or(Room::Full { limit }, Room::AfterClosing)
     }
 
@@ -249,6 +256,16 @@ mod tests {
             test.set_all_busy();
             assert_eq!(test.find_room(tcp(neighbour)), Room::Full { limit: 6 });
         }
+    }
+
+    #[test]
+    fn one_proxy_can_use_all_of_a_lowered_total() {
+        let mut test = TestTable::new(100);
+        test.table = test.table.with_total(8);
+        test.add("10.0.0.1", 0..7);
+        assert_eq!(test.find_room(tcp("10.0.0.1")), Room::Free);
+        test.add("10.0.0.1", 7..8);
+        assert_eq!(test.find_room(tcp("10.0.0.1")), Room::AfterClosing(0));
     }
 
     #[test]

@@ -90,7 +90,7 @@ impl RequestDispatcher {
             process_id: Uuid::new_v4(),
             node: settings.node.get().cloned(),
             admission: settings.admission(),
-            connections: OpenConnections::new(settings.connections_max),
+            connections: OpenConnections::new(settings.total_connections_max()),
             #[cfg(feature = "tower")]
             layers_can_read_responses: settings.layers.can_read_responses
                 || settings.once_layers.can_read_responses,

@@ -23,6 +23,8 @@ pub(crate) struct ServerSettings {
     pub(crate) gateways: TrustedGateways,
     pub(crate) node: OnceLock<Arc<dyn ServerNode>>,
     pub(crate) connections_max: usize,
+    /// Lowers the total of `connections_max`, but not the share of one network: all clients can come through one proxy.
+    pub(crate) files_max: usize,
     pub(crate) concurrent_calls_max: usize,
     pub(crate) queued_calls_max: Option<usize>,
     pub(crate) request_bytes_max: usize,
@@ -48,6 +50,7 @@ impl Default for ServerSettings {
             gateways: TrustedGateways::default(),
             node: OnceLock::new(),
             connections_max: Server::CONNECTIONS_MAX_DEFAULT,
+            files_max: usize::MAX,
             concurrent_calls_max: Server::CONCURRENT_CALLS_MAX_DEFAULT,
             queued_calls_max: None,
             request_bytes_max: Server::REQUEST_BYTES_MAX_DEFAULT,
@@ -64,6 +67,10 @@ impl Default for ServerSettings {
 }
 
 impl ServerSettings {
+    pub(crate) fn total_connections_max(&self) -> usize {
+        self.connections_max.min(self.files_max)
+    }
+
     /// Returns the server's admission control. The first call creates it with the current limits.
     pub(crate) fn admission(&self) -> Arc<Admission> {
         Arc::clone(self.admission.get_or_init(|| {

@@ -49,7 +49,7 @@ impl StartingListener {
             listener,
             starting: Some(watch::Sender::new(())),
             waiting: JoinSet::new(),
-            connections_max: settings.connections_max,
+            connections_max: settings.total_connections_max(),
             limits: settings.limits,
         }));
 
