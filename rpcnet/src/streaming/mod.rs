@@ -142,8 +142,8 @@ impl<T> Streaming<T> {
     /// States that this stream of a `#[rpc(resume = "…")]` method begins after `item`. The reader does not get `item`, but a stream
     /// that breaks before its first item continues there. Use it if the position `None` means "from now on".
     ///
-    /// The position passes through [`try_map`](Self::try_map), and through a service that returns the stream of another one. It has no
-    /// effect on a position that is a `Vec`, or on clients of release 0.2.2.
+    /// The position passes through [`try_map`](Self::try_map), and through a service that returns the stream of another one. Clients ignore
+    /// it if their position is a `Vec`, or if they have release 0.2.2.
     ///
     /// ```
     /// let (sender, versions) = rpcnet::Streaming::channel(8);

@@ -35,8 +35,9 @@ fn a_list_of_millions_of_empty_values_does_not_fill_the_container() {
             let list = [&[252][..], &u32::to_le_bytes(rows), &vec![0; rows as usize]].concat();
             let error = channel.call("Import/count", list).await.unwrap_err();
 
+            // Four threads may take half of the memory.
             assert!(
-                ALLOCATOR.peak_usage() < (512 << 20) / 4,
+                ALLOCATOR.peak_usage() < (256 << 20) / 4,
                 "{} bytes on one thread",
                 ALLOCATOR.peak_usage()
             );

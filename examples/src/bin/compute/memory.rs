@@ -7,7 +7,8 @@ use rpcnet_app::AppBuilder;
 /// A quarter of the memory.
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
-/// A decoded value can take 32 times the size of its message, on each thread. That is a second quarter.
+/// A decoded value can take 32 times the size of its message, on each thread. That is a second quarter, or half with the
+/// spare capacity of its lists.
 const MESSAGE_BYTES_MAX: u32 = 1 << 20;
 
 pub(crate) fn limit(settings: AppBuilder) -> AppBuilder {

@@ -17,11 +17,23 @@ trait Relay {
     async fn copied(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
 
     async fn numbered(&self) -> rpcnet::Result<Streaming<u64>>;
+
+    #[rpc(read, resume = "after")]
+    async fn without_first(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
 }
 
 struct Upstream(VersionsClient<AnyChannel>);
 
 impl Relay for Upstream {
+    async fn without_first(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>> {
+        let mut versions = self.0.watch(after).await?;
+        let mut previous = versions.next().await.unwrap()?;
+        Ok(versions.try_map(move |version| {
+            assert_eq!(std::mem::replace(&mut previous, version) + 1, version);
+            Ok(version)
+        }))
+    }
+
     async fn unchanged(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>> {
         Ok(self.0.watch(after).await?)
     }
@@ -76,9 +88,10 @@ async fn a_restart_before_the_first_event_loses_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_method_without_resume_maps_only_the_items() {
+async fn only_items_are_mapped_without_resume_or_after_the_first_one() {
     let (_cluster, _, client) = start().await;
     assert_eq!(client.numbered().await.unwrap().next().await.unwrap().unwrap(), 0);
+    assert_eq!(client.without_first(Some(0)).await.unwrap().next().await.unwrap().unwrap(), 2);
 }
 
 #[tokio::test(start_paused = true)]

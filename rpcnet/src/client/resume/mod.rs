@@ -82,6 +82,7 @@ impl Resumption {
             origin,
             runtime: Handle::current(),
             received: ReceivedItems::new(self.keeps_all),
+            start_position: None,
             resumption: self,
             schedule: ResumeSchedule::default(),
             open: None,
@@ -89,7 +90,7 @@ impl Resumption {
             tasks: JoinSet::new(),
         };
         stream.switch_to(response, mark);
-        if let Some(handler) = call::Context::current().filter(|_| !stream.received.is_empty()) {
+        if let Some(handler) = call::Context::current().filter(|_| stream.start_position.is_some()) {
             handler.response_extras().has_nested_position = true;
         }
 
@@ -110,6 +111,8 @@ struct ResumingStream {
     runtime: Handle,
     resumption: Resumption,
     received: ReceivedItems,
+    /// The position that the server has stated, until the first item.
+    start_position: Option<Bytes>,
     schedule: ResumeSchedule,
     open: Option<OpenStream>,
     /// The last failure, while no stream is open.
@@ -153,6 +156,7 @@ impl ItemSource<Bytes> for ResumingStream {
                         this.stay();
                     }
                     this.received.push(&item);
+                    this.start_position = None;
                     this.schedule.handle_progress();
                     return Poll::Ready(Some(Ok(item)));
                 }
@@ -170,8 +174,7 @@ impl ItemSource<Bytes> for ResumingStream {
     }
 
     fn take_position(self: Pin<&mut Self>) -> Option<Result<Bytes, Status>> {
-        let ReceivedItems::Last(last) = &self.received else { return None };
-        last.clone().map(Ok)
+        self.get_mut().start_position.take().map(Ok)
     }
 }
 
@@ -238,6 +241,7 @@ impl ResumingStream {
         // The position of `Streaming::starting_after`.
         if !response.payload.is_empty() && self.received.is_empty() && !self.resumption.keeps_all {
             self.received.push(&response.payload);
+            self.start_position = Some(response.payload);
         }
 
         let items = response.items.unwrap_or_else(Streaming::empty);
