@@ -20,7 +20,7 @@ impl PartitionDetector {
     pub(super) fn declare_departures(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
         let may_decide = self.baseline.is_formed
             && self.witnesses.is_none()
-            && !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
+            && !self.split.as_ref().is_some_and(|split| self.may_miss_quorum_side(split));
         if !self.baseline.has_losses() || !may_decide || !self.knows_all_losses(now, view) {
             return;
         }

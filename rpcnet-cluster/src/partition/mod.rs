@@ -81,6 +81,9 @@ pub(crate) struct PartitionDetector {
     has_reconcile_hook: bool,
     baseline: Baseline,
     peer_reports: PeerReports,
+    /// The visible members that have reported a minority to this new node since its last message from the side with the quorum. Its
+    /// monitored peers can all be new too, and then report nothing.
+    minority_members: BTreeSet<NodeId>,
     /// The reported partition that has not healed yet.
     split: Option<Split>,
     isolated_since: Option<Instant>,
@@ -132,6 +135,13 @@ impl PartitionDetector {
     pub(crate) fn handle_peer_report(&mut self, now: Instant, peer: NodeId, report: PeerReport) {
         self.joins_running_cluster |= report.is_established && !self.baseline.is_formed;
         self.peer_reports.record(now, peer, report);
+    }
+
+    /// Must be called for each message of a visible, established member in a minority.
+    pub(crate) fn handle_contact_with_minority(&mut self, member: NodeId) {
+        if !self.baseline.is_formed {
+            self.minority_members.insert(member);
+        }
     }
 
     /// Returns whether this node has belonged to a stable cluster for several seconds.
@@ -278,9 +288,10 @@ impl PartitionDetector {
         }
         // This process may have started on the minority side of a partition. It does not know all missing members, so its own
         // baseline could wrongly give it the quorum.
+        let needs_confirmation = view.not_joined || !self.minority_members.is_empty();
         if self.peer_reports.indicate_minority()
             || self.waits_for_witness()
-            || view.not_joined && !self.peer_reports.any_from_quorum_side()
+            || needs_confirmation && !self.peer_reports.any_from_quorum_side()
         {
             return;
         }

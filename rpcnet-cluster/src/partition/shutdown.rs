@@ -42,6 +42,9 @@ impl PartitionDetector {
                 silent.remove(&change.id);
             }
         }
+        if change.restarted || !is_visible {
+            self.minority_members.remove(&change.id);
+        }
         if let Some(witnesses) = &mut self.witnesses
             && (change.is_leaving || change.restarted || !is_visible)
         {
@@ -53,6 +56,7 @@ impl PartitionDetector {
     /// Must be called for each message of a member on the side with the quorum.
     pub(crate) fn handle_contact_with_quorum(&mut self) {
         self.has_lost_witness = false;
+        self.minority_members.clear();
         self.silent_peers.iter_mut().for_each(BTreeSet::clear);
     }
 

@@ -246,6 +246,8 @@ impl Membership {
         self.lifecycle.seeds.record_sender(sender);
         if sender.is_established && !sender.in_minority {
             self.partitions.handle_contact_with_quorum();
+        } else if sender.is_established && self.table.visible(sender.from).is_some() {
+            self.partitions.handle_contact_with_minority(sender.from);
         }
         if self.detector.prober().is_monitored(sender.from) {
             let exclusions = partition_glue::report_peer(&mut self.partitions, now, &self.table, sender);

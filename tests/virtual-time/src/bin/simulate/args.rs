@@ -60,10 +60,11 @@ impl Args {
 
     /// Returns the command that repeats one run.
     pub(crate) fn repeat_command(&self, result: &SimulationResult) -> String {
+        let nodes = self.nodes.map_or(String::new(), |nodes| format!(" --nodes {nodes}"));
         let loss = self.loss.map_or(String::new(), |loss| format!(" --loss {loss}"));
         format!(
-            "cargo run --release -p rpcnet-simulators --bin simulate -- --nodes {} --scenario {} --seed {}{loss}",
-            result.node_count, result.scenario, result.seed
+            "cargo run --release -p rpcnet-simulators --bin simulate --{nodes} --scenario {} --seed {}{loss}",
+            result.scenario, result.seed
         )
     }
 }
