@@ -432,7 +432,7 @@ impl AppBuilder {
         let mut server =
             Server::builder().serve_schema().replay_until_expiry(self.environment.replay_until_expiry);
         if !self.is_simulated {
-            server = server.within_open_files();
+            server.fit_open_files();
         }
 
         #[cfg(feature = "otel")]

@@ -549,9 +549,8 @@ impl ServerBuilder {
 
     /// Lowers the default of `connections_max` to the files that the process may open. For `rpcnet-app`, whose transports need files.
     #[doc(hidden)]
-    pub fn within_open_files(mut self) -> Self {
+    pub fn fit_open_files(&mut self) {
         self.settings.files_max = crate::base::open_files::rpc_share().unwrap_or(usize::MAX);
-        self
     }
 
     /// Lets `methods` run at most `count` calls at once, all together. Further calls wait in the queue, or go to another worker.

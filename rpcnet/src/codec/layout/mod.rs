@@ -245,6 +245,7 @@ impl Layout {
     }
 
     /// Appends a message to `out`, in the best of `codecs` that can represent the value. Leaves `out` unchanged if this fails.
+    #[cfg(any(test, feature = "__internals"))]
     #[inline]
     pub(crate) fn encode<T: Serialize + 'static>(
         &self,
