@@ -18,15 +18,15 @@ impl PartitionDetector {
     /// Declares that the missing members have left, if none of them will return. Gossip then removes them from all baselines, also from
     /// those of earlier releases.
     pub(super) fn declare_departures(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
-        let may_decide = self.baseline.is_formed
-            && self.witnesses.is_none()
-            && !self.split.as_ref().is_some_and(|split| self.may_miss_quorum_side(split));
+        let may_decide = self.baseline.is_formed && self.witnesses.is_none();
         if !self.baseline.has_losses() || !may_decide || !self.knows_all_losses(now, view) {
             return;
         }
 
         // A side with the quorum replaces its baseline anyway, so a crash stays a failure there.
         let lacks_quorum = !self.holds_quorum(view);
+        // A leaving member can have a witness that an outdated baseline lacks.
+        let knows_witnesses = !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
         let baseline = &mut self.baseline;
 
         // The record of a member that has just appeared can be old gossip about a predecessor.
@@ -39,7 +39,7 @@ impl PartitionDetector {
         };
 
         let kinds: [&dyn Fn(&LostMember) -> bool; 2] =
-            [&|member| member.is_leaving, &|member| lacks_quorum && has_successor(member)];
+            [&|member| knows_witnesses && member.is_leaving, &|member| lacks_quorum && has_successor(member)];
         if let Some(is_gone) = kinds.into_iter().find(holds_for_all) {
             let newcomers = baseline.lost_newcomers.extract_if(.., |_, member| is_gone(member));
             let left = std::mem::take(&mut baseline.lost).into_iter().chain(newcomers);
