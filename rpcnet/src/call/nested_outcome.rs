@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use super::{CallOptions, Context, Response};
 use crate::{
-    base::{Executed, ResponseKind, Status},
+    base::{Code, Executed, ResponseKind, ResumeMark, Status},
     descriptor::Idempotency,
 };
 
@@ -52,6 +52,23 @@ impl Attempts {
         match options.step().map(|call| call.attempts.lock()) {
             Some(mut attempts) => *attempts = add(*attempts),
             None => _ = ATTEMPTS.try_with(|attempts| attempts.update(add)),
+        }
+    }
+
+    /// Like `report`, for a resumable stream. If the handler is a continuation, a passing failure makes its own client wait, also after a
+    /// plain `?`. That client reads nothing else from the mark.
+    pub(crate) fn report_stream(self, method: Idempotency, result: &Result<Response, Status>) {
+        self.report(method, result);
+
+        let is_passing = match result {
+            Ok(response) => response.kind != ResponseKind::Ok && self.was_rejected,
+            Err(status) => matches!(status.code(), Code::Unavailable | Code::ResourceExhausted),
+        };
+        if is_passing
+            && let Some(relay) = Context::current()
+            && ResumeMark::of(relay.metadata()).is_some_and(|mark| mark.is_continuation())
+        {
+            relay.response_extras().is_not_executed = true;
         }
     }
 

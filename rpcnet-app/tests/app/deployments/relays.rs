@@ -8,6 +8,9 @@ use super::{
 #[rpc_trait]
 trait Relay {
     #[rpc(read, resume = "after")]
+    async fn tokens(&self, after: Option<Token>) -> rpcnet::Result<Streaming<Token>>;
+
+    #[rpc(read, resume = "after")]
     async fn unchanged(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
 
     #[rpc(read, resume = "after")]
@@ -22,9 +25,13 @@ trait Relay {
     async fn without_first(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
 }
 
-struct Upstream(VersionsClient<AnyChannel>);
+struct Upstream(VersionsClient<AnyChannel>, ModelClient<AnyChannel>);
 
 impl Relay for Upstream {
+    async fn tokens(&self, after: Option<Token>) -> rpcnet::Result<Streaming<Token>> {
+        Ok(self.1.answer(5, after).await?)
+    }
+
     async fn without_first(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>> {
         let mut versions = self.0.watch(after).await?;
         let mut previous = versions.next().await.unwrap()?;
@@ -56,7 +63,7 @@ impl Relay for Upstream {
 async fn start_relay(cluster: &TestCluster) -> TestApp {
     let wire = async |settings: AppBuilder| {
         settings.with_http(|http| Ok(http.allow_anonymous())).bind().await.map(|app| {
-            let upstream = Upstream(VersionsClient::new(AnyChannel::new(app.client())));
+            let upstream = Upstream(VersionsClient::new(app.channel()), ModelClient::new(app.channel()));
             app.service(RelayServer::new(upstream))
         })
     };
@@ -101,4 +108,25 @@ async fn a_relay_that_drops_the_position_gets_a_warning() {
 
     let [line] = warnings.lines_with("lost its start position").try_into().unwrap();
     assert_contains(line, &["Relay/copied", "take_position"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_relay_lets_its_client_wait_for_the_next_tier() {
+    for is_absent in [false, true] {
+        let ((cluster, relay, client), program) = (start().await, Program::default());
+        let [model] = program.start(&cluster, ["model"]).await;
+        let mut tokens = client.tokens(None).await.unwrap();
+        assert_eq!(tokens.next().await.unwrap().unwrap().0, 0);
+
+        *program.handler.trouble.lock() = Some(Trouble::DoesNotExecute);
+        relay.kill();
+        if is_absent {
+            model.kill();
+        }
+        start_relay(&cluster).await;
+        timeout(30 * SECOND, tokens.next()).await.unwrap_err();
+
+        Program::default().start(&cluster, ["healthy"]).await;
+        assert_eq!(tokens.next().await.unwrap().unwrap().0, 1);
+    }
 }
