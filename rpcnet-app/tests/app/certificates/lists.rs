@@ -49,6 +49,7 @@ async fn an_unreadable_list_stops_nothing_and_ends_no_revocation() {
     site.set_lists(&[]);
     sleep(11 * SECOND).await;
     client(site.tls(3), &server).write(0).await.unwrap();
+    assert_contains(warnings.text(), &["has no revocation list"]);
 }
 
 #[tokio::test(start_paused = true)]

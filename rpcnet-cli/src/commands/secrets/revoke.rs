@@ -80,6 +80,9 @@ pub(super) fn run(authority: &Authority, arguments: &ArgMatches) -> rpcnet::Resu
     output::note(
         "give all processes their new ca.crt; they reject the certificate within 30 s, without a restart",
     );
+    output::note(
+        "this stops each replica that has the certificate; other ones of its identity, as from before a renewal, stay valid",
+    );
     if path.with_file_name("gossip.keys").exists() {
         output::note(
             "this folder also has the gossip key and the monitoring token; replace them if it was stolen",

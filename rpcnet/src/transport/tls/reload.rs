@@ -91,7 +91,13 @@ impl TlsInner {
             LoadedConfig::new(local, roots, Some(&self.loaded_config()), &self.settings, &self.provider)?;
         loaded.log_problems();
 
-        let trust = loaded.trust.clone();
+        let count_lists = |loaded: &LoadedConfig| loaded.trust.as_ref().map_or(0, |trust| trust.list_count());
+        let (trust, lists) = (loaded.trust.clone(), count_lists(&loaded));
+        if lists == 0 && count_lists(&self.loaded_config()) > 0 {
+            tracing::warn!(
+                "the new file of roots has no revocation list; if it is an outdated copy, revoked certificates work again"
+            );
+        }
         *self.loaded_config.write() = Arc::new(loaded);
 
         // In this order, each connection has the new roots in its handshake, or learns of them.
@@ -100,7 +106,7 @@ impl TlsInner {
         {
             changes.send_replace(Arc::clone(trust));
         }
-        Ok(trust.map_or(0, |trust| trust.list_count()))
+        Ok(lists)
     }
 
     /// Reads the files again. Logs a failure and stores it in the status, once per message.
