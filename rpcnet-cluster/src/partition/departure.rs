@@ -24,7 +24,7 @@ impl PartitionDetector {
         }
 
         // A side with the quorum replaces its baseline anyway, so a crash stays a failure there.
-        let lacks_quorum = !self.holds_quorum(view);
+        let lacks_quorum = !self.is_on_quorum_side();
         // A leaving member can have a witness that an outdated baseline lacks.
         let knows_witnesses = !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
         let baseline = &mut self.baseline;
