@@ -14,10 +14,10 @@ use super::{
     settings::CallPolicy,
 };
 use crate::{
-    balance::hash_key,
+    balance::{hash_key, request_id_score},
     base::Instance,
     health::HealthKey,
-    registry::{Selector, WorkerRegistry},
+    registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
 
 /// Arguments up to this size cost about as much as their refusal.
@@ -94,6 +94,18 @@ impl Call<'_> {
     /// Returns the process that got the first call with this request id. `None` for a new request id, and for a call without one.
     pub(super) fn first_target(&self) -> Option<Instance> {
         self.shared.request_ids.first_target(self.request.tracking_id()?)
+    }
+
+    /// Returns the first worker in the ranking of a keyed call, whatever its state.
+    pub(super) fn owner<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
+        let id = self.request.request_id?;
+        let workers =
+            snapshot.workers.iter().filter(|worker| self.shared.selection.serves(worker, self.request));
+
+        match self.route_key() {
+            Some(key) => workers.min_by_key(|worker| worker.endpoint().route_order(key)),
+            None => workers.max_by_key(|worker| request_id_score(id, worker.instance())),
+        }
     }
 
     /// Returns the key for load balancing: that of the route or the client, or the hash of the request id.

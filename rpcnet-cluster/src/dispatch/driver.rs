@@ -14,7 +14,7 @@ use rpcnet::{
     private::{
         CallSpan, DeadlineOrigin, Failure, ReplayableBody, SentCall,
         plain_json::{self, ErrorDetails},
-        watch,
+        take_unsent_id, watch,
     },
 };
 use tokio::time::{Instant, sleep_until};
@@ -108,6 +108,7 @@ impl<'a> Driver<'a> {
         if !self.plan.admit(step_at) {
             return self.finish_throttled();
         }
+        let mut is_id_unsent = self.plan.call().request.request_id.is_some_and(take_unsent_id);
         if let Some(id) = self.plan.call().request.tracking_id() {
             match Box::pin(wait_for_twin(self.plan.call(), id)).await {
                 Ok(moving_id) => self.moving_id = moving_id,
@@ -130,13 +131,14 @@ impl<'a> Driver<'a> {
                         step_at = now();
                     }
 
-                    let response = if self.plan.start_handover(&endpoint) {
-                        // Boxed, so that other calls need no memory for a handover.
-                        Box::pin(self.hand_over_and_run(endpoint)).await
-                    } else {
-                        let attempt = self.plan.start_attempt(step_at, endpoint, false);
-                        self.run_attempt(attempt).await
-                    };
+                    let response =
+                        if self.needs_queries(step_at, &endpoint, std::mem::take(&mut is_id_unsent)) {
+                            // Boxed, so that other calls need no memory for a handover.
+                            Box::pin(self.hand_over_and_run(endpoint)).await
+                        } else {
+                            let attempt = self.plan.start_attempt(step_at, endpoint, false);
+                            self.run_attempt(attempt).await
+                        };
                     if let Some(response) = response {
                         if !self.cancelled_writes.is_empty() {
                             Box::pin(self.confirm_cancellations()).await;
@@ -175,6 +177,22 @@ impl<'a> Driver<'a> {
         }
         wait.await;
         Ok(())
+    }
+
+    /// Returns whether other workers may have to be asked before the attempt on `target`. Otherwise a keyed call has its turn now.
+    #[inline]
+    fn needs_queries(&mut self, now: std::time::Instant, target: &Arc<Endpoint>, is_id_unsent: bool) -> bool {
+        if !self.plan.start_handover(target) {
+            return false;
+        }
+
+        let Some(turn) =
+            HandoverRun::new(&self.plan, &self.span).turn_without_queries(now, target, is_id_unsent)
+        else {
+            return true;
+        };
+        self.plan.handle_turn(turn);
+        false
     }
 
     /// Hands the request id over to `target`, and sends the call there or to the worker that has its record.

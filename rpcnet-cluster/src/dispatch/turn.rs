@@ -144,7 +144,7 @@ impl<'a> Turn<'a> {
             denied: BTreeSet::new(),
             has_hidden_record: false,
             has_optional_notes: false,
-            has_searched: target.missed_at().is_some_and(|at| now < at + MISSED_DURATION),
+            has_searched: was_missed(now, target),
         }
     }
 
@@ -288,6 +288,11 @@ impl<'a> Turn<'a> {
         let listed = workers.iter().find(|worker| name_of(listed_node_id(worker.endpoint().addr())) == name);
         listed.map_or(name, |worker| name_of(worker.id))
     }
+}
+
+/// Returns whether this client knows that request ids have recently passed a worker by.
+pub(super) fn was_missed(now: Instant, worker: &Endpoint) -> bool {
+    worker.missed_at().is_some_and(|at| now < at + MISSED_DURATION)
 }
 
 /// Returns the name of a worker in notes. It stays the same after a restart, because the records in a file do too.

@@ -217,12 +217,11 @@ impl Expansion<'_> {
         }
     }
 
-    /// The request id for `Stub::call`: the `request_id` parameter, or a new id if the method is keyed without one.
+    /// The request id for `Stub::call`: the `request_id` parameter. The stub generates the id of a keyed method without one.
     fn request_id_argument(&self, method: &Method) -> TokenStream {
         let private = &self.private;
         match method.parameter(ParameterRole::RequestId).and_then(Parameter::ident) {
             Some(request_id) => quote!(#private::Option::Some(#request_id)),
-            None if method.is_keyed() => quote!(#private::Option::Some(#private::new_request_id())),
             None => quote!(#private::Option::None),
         }
     }

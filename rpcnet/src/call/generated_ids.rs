@@ -1,7 +1,7 @@
 //! The request ids that clients generate: random ones, or in a test those of a seed.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     sync::{Arc, Weak},
 };
 
@@ -19,6 +19,23 @@ pub fn new_request_id() -> Uuid {
         Ok(Some(rng)) => SeededRequestIds(rng).generate(),
         _ => Uuid::new_v4(),
     }
+}
+
+tokio::task_local! {
+    /// Set during the first poll of a call whose id the stub has generated. A mark in the request would also be in the copies that a
+    /// layer sends later.
+    static UNSENT: Cell<Option<Uuid>>;
+}
+
+/// Runs a poll of a call. `id` is `Some` if no invoker has seen it yet.
+#[inline]
+pub(crate) fn offer_unsent_id<T>(id: Option<Uuid>, poll: impl FnOnce() -> T) -> T {
+    if id.is_some() { UNSENT.sync_scope(Cell::new(id), poll) } else { poll() }
+}
+
+/// Returns whether `id` has just been generated, so that no server has its record. Only the first question gets `true`.
+pub fn take_unsent_id(id: Uuid) -> bool {
+    UNSENT.try_with(|unsent| unsent.take() == Some(id)).unwrap_or(false)
 }
 
 /// A repeatable sequence of request ids.
@@ -45,6 +62,16 @@ impl SeededRequestIds {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_invoker_of_a_generated_id_takes_it_as_unsent() {
+        let (id, other) = (Uuid::from_u128(1), Uuid::from_u128(2));
+
+        assert_eq!(offer_unsent_id(Some(id), || [id, id].map(take_unsent_id)), [true, false]);
+        assert!(!offer_unsent_id(Some(id), || take_unsent_id(other)));
+        offer_unsent_id(Some(id), || ());
+        assert!(!take_unsent_id(id), "a layer has sent it in another way meanwhile");
+    }
 
     #[test]
     fn ids_follow_the_seed_only_while_the_sequence_exists() {

@@ -9,7 +9,7 @@ mod deadline;
 mod drain_notice;
 #[cfg(feature = "tower")]
 mod execution_tracker;
-mod generated_ids;
+pub(crate) mod generated_ids;
 mod http_caller;
 mod keyed_execution;
 pub(crate) mod nested_outcome;
@@ -31,7 +31,7 @@ pub use self::{
     attempt::{AttemptTerms, Failure, FailureKind, Reply},
     context::Context,
     deadline::DeadlineOrigin,
-    generated_ids::{SeededRequestIds, new_request_id},
+    generated_ids::{SeededRequestIds, new_request_id, take_unsent_id},
     http_caller::{HttpCaller, KeyRoute},
     options::CallOptions,
     request::{MethodName, Request},

@@ -1,6 +1,7 @@
 //! Deployments and passing trouble that callers do not notice.
 
 mod drains;
+mod generated_ids;
 mod relays;
 mod starts;
 mod subscriptions;

@@ -23,15 +23,23 @@ mod missed;
 mod owners;
 mod query;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
     Executed,
-    private::{CallSpan, HandoverNote, text::Printable},
+    private::{CallSpan, Handover, HandoverNote, HandoverStep, text::Printable},
 };
 
-use self::{missed::report_missed, owners::possible_owners, query::QueryFailure};
+use self::{
+    missed::report_missed,
+    owners::{is_only_owner, possible_owners},
+    query::QueryFailure,
+};
 use super::{
     attempt::connect_deadline,
     attempt_recorder::now,
@@ -42,6 +50,7 @@ use super::{
 use crate::{
     base::{NodeId, jittered_backoff},
     endpoint::Endpoint,
+    registry::FailedWorker,
 };
 
 /// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new
@@ -58,6 +67,34 @@ pub(super) struct HandoverRun<'a> {
 impl<'a> HandoverRun<'a> {
     pub(super) fn new(plan: &'a Plan<'a>, span: &'a CallSpan) -> Self {
         Self { plan, call: plan.call(), span }
+    }
+
+    /// Returns the first turn of a call if it has no worker to ask. Most keyed calls then need no [`run`](Self::run).
+    pub(super) fn turn_without_queries(
+        &self,
+        now: Instant,
+        target: &Arc<Endpoint>,
+        is_id_unsent: bool,
+    ) -> Option<Handover> {
+        let is_first = self.plan.past_turns.last == 0 && self.plan.attempt_count() == 0;
+        if !is_first || self.plan.schedule().pinned_to().is_some() {
+            return None;
+        }
+
+        // No worker has the record of an unsent id. It needs no notes either, because only this client can repeat it.
+        if !is_id_unsent {
+            let snapshot = self.call.shared.registry.snapshot();
+            let records = target
+                .channel()
+                .server_records()
+                .filter(|records| is_only_owner(now, self.call, &snapshot, target, records))?;
+            report_missed(
+                self.call,
+                snapshot.failed_workers.iter().map(FailedWorker::id).collect(),
+                &records,
+            );
+        }
+        Some(Handover { turn: turn_after(0), step: HandoverStep::Run { has_searched: is_id_unsent } })
     }
 
     /// Takes turns until the attempt can go to `target`, or to the worker that keeps the request id.
@@ -106,10 +143,7 @@ impl<'a> HandoverRun<'a> {
 
     /// Records what the attempt after the handover has shown.
     pub(super) fn finish(&self, release: Release, has_response: bool) {
-        let Release { worker, has_searched, denied, .. } = release;
-        if !has_searched && self.notes().any(|(id, note)| id == worker.instance().id && note.was_missed) {
-            worker.handle_missed(now());
-        }
+        let Release { worker, denied, .. } = release;
         // A caller that all workers deny has no record anywhere, and must not slow the calls of other callers.
         if !denied.is_empty()
             && (has_response || self.plan.schedule().executed() != Executed::No)

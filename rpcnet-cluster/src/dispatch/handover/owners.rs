@@ -8,6 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rpcnet::private::{Handover, ServerRecords};
+use uuid::Uuid;
 
 use super::query::{QueryFailure, reach};
 use crate::{
@@ -15,9 +16,10 @@ use crate::{
     dispatch::{
         attempt_recorder::now,
         call::Call,
-        turn::{Turn, name_of, node_of},
+        turn::{Turn, name_of, node_of, was_missed},
     },
     endpoint::Endpoint,
+    registry::Snapshot,
 };
 
 /// The number of connections that are opened ahead of the search for earlier owners.
@@ -86,6 +88,26 @@ pub(super) async fn possible_owners(
     Ok(owners)
 }
 
+/// Returns true only if [`possible_owners`] would find none in a first turn. It needs no connection and no allocation.
+pub(super) fn is_only_owner(
+    now: Instant,
+    call: &Call<'_>,
+    snapshot: &Arc<Snapshot>,
+    target: &Arc<Endpoint>,
+    records: &ServerRecords,
+) -> bool {
+    if was_missed(now, target) || asks_all(call, records) {
+        return false;
+    }
+    if has_common_store(now, call, snapshot, target.shared_store()) {
+        return true;
+    }
+
+    let mut search = Search::Start;
+    search.pass(Tenure::of(target, records, call.timeout()), now);
+    search == Search::Done && call.owner(snapshot).is_some_and(|owner| Arc::ptr_eq(owner.endpoint(), target))
+}
+
 /// Returns the records of all workers if the client has a list of the members of a cluster, and none otherwise.
 ///
 /// It connects to all at once, because each silent address would add its wait.
@@ -94,12 +116,16 @@ async fn reach_members(
     turn: &Turn<'_>,
     ranking: &[Arc<Endpoint>],
 ) -> Result<Vec<Option<ServerRecords>>, QueryFailure> {
-    let asks_all = call.shared.registry.balancer().shares_request_ids
-        && !turn.records.is_shared
-        && node_of(&turn.records).is_some();
-
-    let members = ranking.iter().filter(|_| asks_all);
+    let members = ranking.iter().filter(|_| asks_all(call, &turn.records));
     join_all(members.map(|worker| records_of(call, turn, worker))).await.into_iter().collect()
+}
+
+fn asks_all(call: &Call<'_>, target: &ServerRecords) -> bool {
+    call.shared.registry.balancer().shares_request_ids && !target.is_shared && node_of(target).is_some()
+}
+
+fn has_common_store(now: Instant, call: &Call<'_>, snapshot: &Arc<Snapshot>, store: Option<Uuid>) -> bool {
+    store.is_some() && store == call.shared.selection.common_store(now, snapshot, call.request)
 }
 
 /// Returns `None` if the worker cannot be reached.
@@ -121,7 +147,7 @@ async fn records_of(
 fn ranking(call: &Call<'_>, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
     let snapshot = call.shared.registry.snapshot();
     let store = turn.target.shared_store();
-    if store.is_some() && store == call.shared.selection.common_store(now(), &snapshot, call.request) {
+    if has_common_store(now(), call, &snapshot, store) {
         return vec![Arc::clone(turn.target)];
     }
 

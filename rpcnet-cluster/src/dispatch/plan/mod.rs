@@ -228,14 +228,21 @@ impl<'a> Plan<'a> {
         self.room.take_last_full() != Some(target.instance()) && self.call.request.request_id.is_some()
     }
 
+    /// Sets the turn in which the next attempts may run.
+    pub(super) fn handle_turn(&mut self, handover: Handover) {
+        self.handover = Some(handover);
+        self.past_turns.last = handover.turn;
+    }
+
     /// Starts the attempt that the handover to `target` has permitted.
     pub(super) fn handle_released(&mut self, now: Instant, target: &Endpoint, release: &Release) -> Attempt {
         /// Older than the attempts that this client has tracked, so that the attempt is marked as sent to another worker.
         const UNTRACEABLE_AGE: Duration = Duration::from_secs(24 * 3600);
 
-        let Call { request, started_at, .. } = &mut self.call;
         let step = HandoverStep::Run { has_searched: release.has_searched };
-        self.handover = Some(Handover { turn: release.turn, step });
+        self.handle_turn(Handover { turn: release.turn, step });
+
+        let Call { request, started_at, .. } = &mut self.call;
         match release.tie {
             Some(Tie::Stays) => self.schedule.pin(release.worker.instance()),
             Some(Tie::Untraceable) => {
@@ -246,7 +253,6 @@ impl<'a> Plan<'a> {
         }
         self.log.has_foreign_attempt |= release.has_found_record;
         self.log.has_new_note = false;
-        self.past_turns.last = release.turn;
         self.past_turns.asked.extend(&release.asked);
 
         let is_only_worker =
@@ -408,6 +414,10 @@ impl<'a> Plan<'a> {
         self.log.runs_at_port |= matches!(failure.kind, FailureKind::RunsAtPort);
         match failure.kind {
             FailureKind::Note(note) => {
+                let step = attempt.terms.handover.map(|handover| handover.step);
+                if note.was_missed && step == Some(HandoverStep::Run { has_searched: false }) {
+                    attempt.endpoint.handle_missed(now);
+                }
                 self.log.add_note(attempt.endpoint.instance().id, note);
 
                 // A note shows nothing about the worker. A pinned call stays there, because no other worker runs its retry.
