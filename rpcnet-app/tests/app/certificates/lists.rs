@@ -37,8 +37,11 @@ async fn a_list_can_come_from_an_intermediate_authority_or_revoke_it() {
 #[tokio::test(start_paused = true)]
 async fn an_unreadable_list_stops_nothing_and_ends_no_revocation() {
     let (site, warnings) = (Site::new(), Warnings::capture());
+    site.set_lists(&[UNREADABLE.into()]);
+    let tls = site.tls(1);
+    let server = serve(tls.clone(), "10.0.0.1:7001").await;
     site.set_lists(&[UNREADABLE.into(), site.authority.list(3)]);
-    let server = site.serve(1).await;
+    tls.reload().unwrap();
 
     site.set_lists(&[site.authority.list(9), UNREADABLE.into()]);
     sleep(11 * SECOND).await;
@@ -47,7 +50,7 @@ async fn an_unreadable_list_stops_nothing_and_ends_no_revocation() {
     assert_contains(warnings.text(), &["a revocation list is unreadable", "ca.crt"]);
 
     site.set_lists(&[]);
-    sleep(11 * SECOND).await;
+    tls.reload().unwrap();
     client(site.tls(3), &server).write(0).await.unwrap();
     assert_contains(warnings.text(), &["has no revocation list"]);
 }

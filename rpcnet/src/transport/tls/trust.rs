@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::{
     CertificateError, RootCertStore,
     crypto::WebPkiSupportedAlgorithms,
-    pki_types::{CertificateDer, UnixTime},
+    pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime},
 };
 use webpki::{
     CertRevocationList, EndEntityCert, KeyUsage, OwnedCertRevocationList, RevocationOptionsBuilder,
@@ -22,6 +22,15 @@ use super::{
 };
 use crate::base::log_limit::warning_due;
 
+/// The number of earlier lists that stay in use beside an unreadable one. It can stay for good, while other lists change each hour.
+const KEPT_LISTS_MAX: usize = 32;
+
+#[derive(Debug)]
+struct List {
+    encoded: CertificateRevocationListDer<'static>,
+    parsed: CertRevocationList<'static>,
+}
+
 /// Decides which certificates are accepted.
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -29,9 +38,7 @@ pub(super) struct Trust {
     /// Whether one of the roots was created for development.
     pub(super) is_development: bool,
     /// They also apply after their `nextUpdate`, because a revocation does not end.
-    lists: Vec<Arc<CertRevocationList<'static>>>,
-    /// The lists of the last file without an unreadable one, or else those of the first file.
-    last_complete: Vec<Arc<CertRevocationList<'static>>>,
+    lists: Vec<Arc<List>>,
     /// The number of a list in the file, and its fault.
     unreadable_list: Option<(usize, webpki::Error)>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -52,32 +59,23 @@ impl Trust {
         }
 
         let (mut lists, mut unreadable_list) = (Vec::new(), None);
-        for (number, list) in (1..).zip(text.revocation_lists()?) {
-            match OwnedCertRevocationList::from_der(&list) {
-                Ok(list) => lists.push(Arc::new(CertRevocationList::from(list))),
+        for (number, encoded) in (1..).zip(text.revocation_lists()?) {
+            match OwnedCertRevocationList::from_der(&encoded) {
+                Ok(list) => lists.push(Arc::new(List { parsed: list.into(), encoded })),
                 Err(error) => unreadable_list = Some((number, error)),
             }
         }
 
         // The unreadable list may have replaced one whose certificates must stay revoked.
-        let last_complete = match previous.filter(|_| unreadable_list.is_some()) {
-            Some(previous) => {
-                lists.extend_from_slice(&previous.last_complete);
-                previous.last_complete.clone()
-            }
-            None => lists.clone(),
-        };
+        if let Some(previous) = previous.filter(|_| unreadable_list.is_some()) {
+            let missing =
+                previous.lists.iter().filter(|old| lists.iter().all(|new| new.encoded != old.encoded));
+            let kept = Vec::from_iter(missing.take(KEPT_LISTS_MAX).cloned());
+            lists.extend(kept);
+        }
 
         let origin = text.origin.clone();
-        Ok(Self {
-            roots: Arc::new(roots),
-            is_development,
-            lists,
-            last_complete,
-            unreadable_list,
-            algorithms,
-            origin,
-        })
+        Ok(Self { roots: Arc::new(roots), is_development, lists, unreadable_list, algorithms, origin })
     }
 
     pub(super) fn log_unreadable_list(&self) {
@@ -107,7 +105,7 @@ impl Trust {
         time: UnixTime,
     ) -> Result<(), CertificateError> {
         let check_lists = |path: &VerifiedPath<'_>| {
-            let is_revoked = self.lists.iter().any(|list| self.revokes(list, path, usage, time));
+            let is_revoked = self.lists.iter().any(|list| self.revokes(&list.parsed, path, usage, time));
             if is_revoked { Err(webpki::Error::CertRevoked) } else { Ok(()) }
         };
 
