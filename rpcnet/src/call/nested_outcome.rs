@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use super::{CallOptions, Context, Response};
 use crate::{
-    base::{Code, Executed, ResponseKind, ResumeMark, Status},
+    base::{Code, Executed, ResponseKind, Status},
     descriptor::Idempotency,
 };
 
@@ -30,6 +30,8 @@ pub(crate) struct NestedFailures {
     pub(super) has_rejected_error: bool,
     /// A write has returned an error, and may have run.
     pub(super) has_executed_error: bool,
+    /// The last call of a `resume` method has failed in a way that can pass.
+    pub(crate) stream_may_open_later: bool,
 }
 
 impl Attempts {
@@ -55,8 +57,7 @@ impl Attempts {
         }
     }
 
-    /// Like `report`, for a resumable stream. If the handler is a continuation, a passing failure makes its own client wait, also after a
-    /// plain `?`. That client reads nothing else from the mark.
+    /// Like `report`, for a resumable stream.
     pub(crate) fn report_stream(self, method: Idempotency, result: &Result<Response, Status>) {
         self.report(method, result);
 
@@ -64,11 +65,8 @@ impl Attempts {
             Ok(response) => response.kind != ResponseKind::Ok && self.was_rejected,
             Err(status) => matches!(status.code(), Code::Unavailable | Code::ResourceExhausted),
         };
-        if is_passing
-            && let Some(relay) = Context::current()
-            && ResumeMark::of(relay.metadata()).is_some_and(|mark| mark.is_continuation())
-        {
-            relay.response_extras().is_not_executed = true;
+        if let Some(relay) = Context::current() {
+            relay.response_extras().nested_failures.stream_may_open_later = is_passing;
         }
     }
 

@@ -8,7 +8,7 @@ use super::router::{Route, incompatible_method};
 use crate::{
     base::{Executed, Reason, ResumeMark, Status, log_limit::warning_due, text::Printable},
     call::{Context, GracePeriod},
-    descriptor::MethodDescriptor,
+    descriptor::{Idempotency, MethodDescriptor},
     streaming::Streaming,
     transport::BoxFuture,
 };
@@ -66,6 +66,19 @@ pub(super) fn start_position(method: &MethodDescriptor, items: &mut Streaming<By
         );
     }
     None
+}
+
+/// Lets the client of a continuation wait if the method is a relay whose next tier is down, also after a plain `?`. Only a read is known to
+/// have changed nothing.
+pub(super) fn mark_error_of_relay(method: &MethodDescriptor) {
+    if method.resume.is_some()
+        && method.idempotency == Idempotency::Read
+        && let Some(context) = Context::current()
+        && ResumeMark::of(context.metadata()).is_some_and(|mark| mark.is_continuation())
+    {
+        let mut extras = context.response_extras();
+        extras.is_not_executed |= extras.nested_failures.stream_may_open_later;
+    }
 }
 
 pub(super) type Handover = BoxFuture<'static, Status>;
