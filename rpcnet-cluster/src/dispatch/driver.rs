@@ -131,20 +131,20 @@ impl<'a> Driver<'a> {
                         step_at = now();
                     }
 
-                    let response =
-                        if self.needs_queries(step_at, &endpoint, std::mem::take(&mut is_id_unsent)) {
-                            // Boxed, so that other calls need no memory for a handover.
-                            Box::pin(self.hand_over_and_run(endpoint)).await
-                        } else {
-                            let attempt = self.plan.start_attempt(step_at, endpoint, false);
-                            self.run_attempt(attempt).await
-                        };
+                    let response = if self.needs_queries(step_at, &endpoint, is_id_unsent) {
+                        // Boxed, so that other calls need no memory for a handover.
+                        Box::pin(self.hand_over_and_run(endpoint, is_id_unsent)).await
+                    } else {
+                        let attempt = self.plan.start_attempt(step_at, endpoint, false);
+                        self.run_attempt(attempt).await
+                    };
                     if let Some(response) = response {
                         if !self.cancelled_writes.is_empty() {
                             Box::pin(self.confirm_cancellations()).await;
                         }
                         return self.finish(Ok(response));
                     }
+                    is_id_unsent = false;
                     if let Some(id) = &self.moving_id {
                         id.handle_failed();
                     }
@@ -196,9 +196,9 @@ impl<'a> Driver<'a> {
     }
 
     /// Hands the request id over to `target`, and sends the call there or to the worker that has its record.
-    async fn hand_over_and_run(&mut self, target: Arc<Endpoint>) -> Option<Response> {
+    async fn hand_over_and_run(&mut self, target: Arc<Endpoint>, is_id_unsent: bool) -> Option<Response> {
         let started_at = now();
-        match HandoverRun::new(&self.plan, &self.span).run(Arc::clone(&target)).await {
+        match HandoverRun::new(&self.plan, &self.span).run(Arc::clone(&target), is_id_unsent).await {
             Ok(release) => {
                 let attempt = self.plan.handle_released(now(), &target, &release);
                 let response = self.run_attempt(attempt).await;

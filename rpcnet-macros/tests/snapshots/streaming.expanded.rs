@@ -284,7 +284,7 @@ const _: () = {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
                 __rpcnet_publish(),
-                ::rpcnet::private::Option::Some(::rpcnet::private::new_request_id()),
+                ::rpcnet::private::Option::None,
                 (change,),
             );
             call.await

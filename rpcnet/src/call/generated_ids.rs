@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// Generates the id of a keyed call for which the caller provides none.
-pub fn new_request_id() -> Uuid {
+pub(crate) fn new_request_id() -> Uuid {
     match SEEDED.try_with(|rng| rng.borrow().upgrade()) {
         Ok(Some(rng)) => SeededRequestIds(rng).generate(),
         _ => Uuid::new_v4(),
@@ -69,6 +69,15 @@ mod tests {
 
         assert_eq!(offer_unsent_id(Some(id), || [id, id].map(take_unsent_id)), [true, false]);
         assert!(!offer_unsent_id(Some(id), || take_unsent_id(other)));
+
+        let request = crate::Request {
+            request_id: Some(id),
+            ..crate::Request::untyped("pay", "", crate::CallOptions::new())
+        };
+        assert!(!offer_unsent_id(Some(id), || take_unsent_id(
+            request.clone_without_items().request_id.unwrap()
+        )));
+
         offer_unsent_id(Some(id), || ());
         assert!(!take_unsent_id(id), "a layer has sent it in another way meanwhile");
     }

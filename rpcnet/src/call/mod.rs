@@ -31,7 +31,7 @@ pub use self::{
     attempt::{AttemptTerms, Failure, FailureKind, Reply},
     context::Context,
     deadline::DeadlineOrigin,
-    generated_ids::{SeededRequestIds, new_request_id, take_unsent_id},
+    generated_ids::{SeededRequestIds, take_unsent_id},
     http_caller::{HttpCaller, KeyRoute},
     options::CallOptions,
     request::{MethodName, Request},

@@ -162,6 +162,9 @@ impl Request {
     /// Returns a copy without the client's stream, which can be read only once.
     #[must_use]
     pub fn clone_without_items(&self) -> Self {
+        // A layer can send the copy through another client, which needs the notes of a handover.
+        self.request_id.map(super::take_unsent_id);
+
         Self {
             name: self.name.clone(),
             payload: self.payload.clone(),

@@ -32,7 +32,7 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
     Executed,
-    private::{CallSpan, Handover, HandoverNote, HandoverStep, text::Printable},
+    private::{CallSpan, Handover, HandoverNote, HandoverStep, ServerRecords, text::Printable},
 };
 
 use self::{
@@ -69,7 +69,8 @@ impl<'a> HandoverRun<'a> {
         Self { plan, call: plan.call(), span }
     }
 
-    /// Returns the first turn of a call if it has no worker to ask. Most keyed calls then need no [`run`](Self::run).
+    /// Returns the first turn of a call if its target is connected and it has no worker to ask.
+    /// Most keyed calls then need no [`run`](Self::run).
     pub(super) fn turn_without_queries(
         &self,
         now: Instant,
@@ -81,13 +82,14 @@ impl<'a> HandoverRun<'a> {
             return None;
         }
 
-        // No worker has the record of an unsent id. It needs no notes either, because only this client can repeat it.
+        let records = target.channel().server_records()?;
+
+        // No worker has the record of an unsent id. It needs no notes either, because only this call can repeat it.
         if !is_id_unsent {
             let snapshot = self.call.shared.registry.snapshot();
-            let records = target
-                .channel()
-                .server_records()
-                .filter(|records| is_only_owner(now, self.call, &snapshot, target, records))?;
+            if !is_only_owner(now, self.call, &snapshot, target, &records) {
+                return None;
+            }
             report_missed(
                 self.call,
                 snapshot.failed_workers.iter().map(FailedWorker::id).collect(),
@@ -98,7 +100,17 @@ impl<'a> HandoverRun<'a> {
     }
 
     /// Takes turns until the attempt can go to `target`, or to the worker that keeps the request id.
-    pub(super) async fn run(&self, mut target: Arc<Endpoint>) -> Result<Release, QueryFailure> {
+    pub(super) async fn run(
+        &self,
+        mut target: Arc<Endpoint>,
+        is_id_unsent: bool,
+    ) -> Result<Release, QueryFailure> {
+        if is_id_unsent {
+            // The attempt depends on the store of its worker.
+            self.connect(&target).await?;
+            return Ok(Release { has_searched: true, ..Release::to_record(target, turn_after(0)) });
+        }
+
         let mut turn =
             turn_after(self.notes().map(|(_, note)| note.turn).fold(self.plan.past_turns.last, u64::max));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
@@ -159,6 +171,11 @@ impl<'a> HandoverRun<'a> {
         }
     }
 
+    async fn connect(&self, target: &Arc<Endpoint>) -> Result<ServerRecords, QueryFailure> {
+        let deadline = connect_deadline(self.call.deadline.into());
+        query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))
+    }
+
     /// Asks the possible owners of the request id, and then the workers that their notes name.
     async fn take_turn(
         &self,
@@ -166,9 +183,7 @@ impl<'a> HandoverRun<'a> {
         turn: u64,
         is_first: bool,
     ) -> Result<TurnEnd, QueryFailure> {
-        let deadline = connect_deadline(self.call.deadline.into());
-        let records =
-            query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))?;
+        let records = self.connect(target).await?;
 
         let noted_target = self.plan.past_turns.asked.get(&name_of(target.instance().id)).copied();
         let named = self.notes().map(|(worker, _)| name_of(worker)).chain(noted_target).collect();
