@@ -54,10 +54,9 @@ impl Default for HttpLimits {
 }
 
 impl HttpLimits {
-    /// Returns the number of open connections. Those beyond the reserve let health checks pass the running requests.
+    /// Returns the number of open connections outside of the reserve. Those beyond `connections_max` let health checks pass the running requests.
     pub(crate) fn open_connections_max(&self) -> usize {
-        (self.connections_max + (self.connections_max / 4).clamp(4, 128))
-            .saturating_add(self.reserved_connections())
+        self.connections_max + (self.connections_max / 4).clamp(4, 128)
     }
 
     pub(crate) fn reserved_connections(&self) -> usize {

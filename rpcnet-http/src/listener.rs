@@ -60,7 +60,7 @@ impl Port {
         let capacity = Arc::new(Capacity::new(routes.limits));
         loop {
             // The one connection beyond the limit shows that room is needed.
-            while connections.tasks.len() > routes.limits.open_connections_max() {
+            while connections.tasks.len() > capacity.open_connections_max() {
                 capacity.set_full();
                 connections.make_room(EVICTION_INTERVAL).await;
             }

@@ -49,6 +49,10 @@ impl Reserve {
         Self { state: Mutex::new(State { free: amount, clients: HashMap::new() }), released: Notify::new() }
     }
 
+    pub(crate) fn free(&self) -> usize {
+        self.state.lock().free
+    }
+
     pub(crate) fn holding(self: &Arc<Self>, origin: Origin) -> Holding {
         Holding { reserve: Arc::clone(self), origin, held: None, reserved: 0 }
     }

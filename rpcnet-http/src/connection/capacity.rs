@@ -64,6 +64,11 @@ impl Capacity {
         }
     }
 
+    /// Only the used part of the reserve counts. The waiting requests of a single client would otherwise take its files.
+    pub(crate) fn open_connections_max(&self) -> usize {
+        self.limits.open_connections_max() + (self.limits.reserved_connections() - self.reserve.free())
+    }
+
     /// Records that the listener has no room for another connection.
     pub(crate) fn set_full(&self) {
         let now = Instant::now();
