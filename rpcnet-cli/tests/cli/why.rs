@@ -1,6 +1,6 @@
 //! `rpcnet why`, with a real worker for each mistake.
 
-use crate::test_cluster::{Output, TestCluster, rpcnet};
+use crate::test_cluster::{Output, TestCluster};
 
 /// Checks that the worker has exactly one problem.
 #[track_caller]
@@ -95,11 +95,16 @@ fn finds_the_certificate_of_a_client() {
 #[test]
 fn finds_a_certificate_that_expires_soon() {
     let mut cluster = TestCluster::new();
-    std::fs::remove_dir_all(cluster.secrets.path().join("worker")).unwrap();
-    Output::of(
-        rpcnet(&["secrets", "issue", "--worker", "worker", "--days", "2"]).arg(cluster.secrets.path()),
-    )
-    .expect(0, &[]);
+    let read = |name| std::fs::read_to_string(cluster.secrets.path().join(name)).unwrap();
+    let key = |name| rcgen::KeyPair::from_pem(&read(name)).unwrap();
+    let issuer = rcgen::Issuer::from_ca_cert_pem(&read("ca.crt"), key("ca.key")).unwrap();
+
+    let (now, day) = (std::time::SystemTime::now(), std::time::Duration::from_secs(86_400));
+    let mut params = rcgen::CertificateParams::default();
+    params.subject_alt_names.push(rcgen::SanType::URI("spiffe://prod/workers/worker".try_into().unwrap()));
+    (params.not_before, params.not_after) = ((now - 88 * day).into(), (now + 2 * day).into());
+    let certificate = params.signed_by(&key("worker/tls.key"), &issuer).unwrap();
+    std::fs::write(cluster.secrets.path().join("worker/tls.crt"), certificate.pem()).unwrap();
     let _worker = cluster.start("shop-1", "worker");
 
     cluster.run(&["why", "shop-1"]).expect(1, &["warning: shop-1 has a certificate that expires in 47 h"]);

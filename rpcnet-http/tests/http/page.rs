@@ -117,14 +117,18 @@ async fn a_restarted_worker_replaces_its_old_row_and_its_problem() {
 async fn the_metrics_and_the_page_show_the_expiry_of_a_certificate_while_it_is_in_use() {
     let authority = CertificateAuthority::new().unwrap();
     let expires_at = SystemTime::now() + Duration::from_secs(3_000);
-    let issued =
-        authority.issue_with_validity(["spiffe://prod/expiring"], SystemTime::now(), expires_at).unwrap();
+    let issued = authority
+        .issue_with_validity(["spiffe://prod/expiring"], expires_at - Duration::from_secs(86_400), expires_at)
+        .unwrap();
     let tls = Tls::mutual(issued.chain, issued.key, authority.roots()).unwrap();
     let http = HttpServer::bind(ANY_PORT).await.unwrap();
 
     let series = r#"rpc_certificate_expiry_timestamp_seconds{identity="spiffe://prod/expiring"}"#;
     let seconds = expires_at.duration_since(UNIX_EPOCH).unwrap().as_secs();
     get(&http, "/metrics").await.assert(200, &format!("{series} {seconds}\n"));
+    get(&http, "/metrics")
+        .await
+        .assert(200, &format!("{} {}\n", series.replace("expiry", "renewal"), seconds - 86_400 / 5));
     OpenPage::new(&http)
         .await
         .wait_for(|update| has_problem(update, "This process", "certificate that expires in"))
