@@ -16,7 +16,7 @@ use rpcnet::{
     Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
     private::text::Printable,
-    transport::tls::{Expiry, certificate_expiries},
+    transport::tls::{Expiry, certificates_in_use},
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
@@ -136,7 +136,7 @@ impl Exposition {
     }
 
     fn certificates(&mut self) {
-        let expiries = certificate_expiries();
+        let expiries = certificates_in_use();
         let mut timestamps = |name, help, time: fn(&Expiry) -> SystemTime| {
             self.describe(name, "gauge", help);
             for (identity, expiry) in &expiries {

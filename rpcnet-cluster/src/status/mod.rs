@@ -421,7 +421,7 @@ impl ServerStatus {
 /// Returns the earliest expiry, and the earliest time at which a renewal is overdue.
 fn first_certificate_expiry() -> Option<(SystemTime, SystemTime)> {
     #[cfg(feature = "tls")]
-    return rpcnet::transport::tls::certificate_expiries()
+    return rpcnet::transport::tls::certificates_in_use()
         .into_values()
         .reduce(rpcnet::transport::tls::Expiry::earliest)
         .map(|expiry| (expiry.expires_at, expiry.renew_by));

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
+    time::SystemTime,
 };
 
 use parking_lot::Mutex;
@@ -20,7 +21,7 @@ pub(super) fn register(tls: &Arc<TlsInner>) {
 
 /// Returns the identities of the certificates that this process has loaded, each with its earliest expiry. For the other crates of
 /// RpcNet.
-pub fn certificate_expiries() -> BTreeMap<Option<Identity>, Expiry> {
+pub fn certificates_in_use() -> BTreeMap<Option<Identity>, Expiry> {
     let mut expiries = BTreeMap::new();
 
     for tls in IN_USE.lock().iter().filter_map(Weak::upgrade) {
@@ -31,4 +32,9 @@ pub fn certificate_expiries() -> BTreeMap<Option<Identity>, Expiry> {
         *earliest = expiry.earliest(*earliest);
     }
     expiries
+}
+
+/// Like `certificates_in_use`, in the form of release 0.2.3.
+pub fn certificate_expiries() -> BTreeMap<Option<Identity>, SystemTime> {
+    certificates_in_use().into_iter().map(|(identity, expiry)| (identity, expiry.expires_at)).collect()
 }

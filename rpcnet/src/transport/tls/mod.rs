@@ -47,7 +47,10 @@ use self::{
     trust::Trust,
 };
 #[doc(hidden)]
-pub use self::{expiry::Expiry, in_use::certificate_expiries};
+pub use self::{
+    expiry::Expiry,
+    in_use::{certificate_expiries, certificates_in_use},
+};
 use super::{
     AcceptedConnection, Address, BoxFuture, BoxStream, Identity, IdentityPattern, Listener, Transport,
 };
