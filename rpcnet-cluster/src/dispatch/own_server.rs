@@ -72,10 +72,7 @@ impl OwnServer {
         if let (Some(id), Err(status)) = (id, &result)
             && status.executed() == Executed::No
         {
-            request_ids.record_rejection(id);
-            if prior.is_none() {
-                request_ids.forget(id);
-            }
+            request_ids.record_rejection(id, prior.is_none());
         }
         call.settle(&**request_ids, &mut result);
         result

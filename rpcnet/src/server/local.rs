@@ -13,7 +13,8 @@ use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use tracing::Instrument;
 
 use super::{
-    dispatcher::{RequestDispatcher, aborted_status},
+    detached::aborted_status,
+    dispatcher::RequestDispatcher,
     handler::{CallPermits, ReceivedRequest},
     resumable::Handover,
     scheduling::requeue,

@@ -77,8 +77,7 @@ impl<'a> HandoverRun<'a> {
         target: &Arc<Endpoint>,
         is_id_unsent: bool,
     ) -> Option<Handover> {
-        let is_first = self.plan.past_turns.last == 0 && self.plan.attempt_count() == 0;
-        if !is_first || self.plan.schedule().pinned_to().is_some() {
+        if !self.plan.is_new() || self.plan.schedule().pinned_to().is_some() {
             return None;
         }
 
@@ -87,7 +86,7 @@ impl<'a> HandoverRun<'a> {
         // No worker has the record of an unsent id. It needs no notes either, because only this call can repeat it.
         if !is_id_unsent {
             let snapshot = self.call.shared.registry.snapshot();
-            if !is_only_owner(now, self.call, &snapshot, target, &records) {
+            if !is_only_owner(now, self.plan, &snapshot, target, &records) {
                 return None;
             }
             report_missed(
