@@ -15,12 +15,11 @@ use super::{
     gateways::{hidden_record_error, runs_at_port_error},
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
-    scheduling::requeue,
 };
 use crate::{
     base::{
         Executed, FULL, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Sentence::NotKeyed,
-        Status,
+        Status, scheduling::requeue,
     },
     call::{Context, Response},
     codec::{Codecs, original_message},

@@ -17,10 +17,9 @@ use super::{
     dispatcher::RequestDispatcher,
     handler::{CallPermits, ReceivedRequest},
     resumable::Handover,
-    scheduling::requeue,
 };
 use crate::{
-    base::{Executed, Reason, ResponseMark, Status, watch},
+    base::{Executed, Reason, ResponseMark, Status, scheduling::requeue, watch},
     call::{Context, PeerInfo, Request, Response, nested_outcome::Attempts},
     codec::Codecs,
     streaming::{StreamSender, Streaming},

@@ -31,7 +31,6 @@ mod report;
 pub(crate) mod resumable;
 pub(crate) mod router;
 pub(crate) mod routes;
-mod scheduling;
 mod self_check;
 pub(crate) mod settings;
 mod starting;

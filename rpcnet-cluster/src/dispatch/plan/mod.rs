@@ -258,7 +258,7 @@ impl<'a> Plan<'a> {
         match release.tie {
             Some(Tie::Stays) => self.schedule.pin(release.worker.instance()),
             Some(Tie::Untraceable) => {
-                request.tracking_id().into_iter().for_each(|id| shared.request_ids.mark_untraceable(id))
+                request.tracking_id().into_iter().for_each(|id| shared.request_ids.mark_untraceable(id));
             }
             None => {}
         }
