@@ -334,6 +334,11 @@ impl Endpoint {
         self.state.lock().missed_at
     }
 
+    /// Returns the records of a worker that is reachable and connected.
+    pub(crate) fn open_records(&self) -> Option<ServerRecords> {
+        self.is_reachable.load(Ordering::Relaxed).then(|| self.channel.server_records())?
+    }
+
     /// Returns what the worker has last announced about its records, also while it is silent.
     pub(crate) fn last_records(&self) -> Option<ServerRecords> {
         self.channel.server_records().or_else(|| self.state.lock().last_records)

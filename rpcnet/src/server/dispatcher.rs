@@ -140,6 +140,10 @@ impl RequestDispatcher {
     ) -> Result<impl Future<Output = Result<Response, Status>> + Send + Unpin + use<>, Status> {
         self.handle_missed(&request.context)?;
         let route = Arc::clone(self.find_route(&request.context)?);
+        if request.context.head().is_query() {
+            self.reply_from_memory(&route, &request.context)?;
+        }
+
         request.context.set_method_priority(route.method.and_then(|method| method.descriptor.priority));
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
 

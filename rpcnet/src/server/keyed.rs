@@ -2,7 +2,12 @@
 //!
 //! The method continues if its client disconnects, so that a retry finds the result.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{
+    future::ready,
+    sync::Arc,
+    task::{Poll, Waker},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -23,7 +28,7 @@ use crate::{
     },
     call::{Context, Response},
     codec::{Codecs, original_message},
-    descriptor::MethodLayout,
+    descriptor::{Idempotency, MethodLayout},
     idempotency::{
         Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey,
         RequestWithSteps, Steps, Turn, http_record_owner,
@@ -240,6 +245,20 @@ impl RequestDispatcher {
         let query = HandoverQuery { key, turn, target, is_note_optional, is_unverified, worker, timeout };
         let note = self.cache.handovers.handle_query(Instant::now().into_std(), query);
         Ok(Box::pin(async move { Err(note.await?.into()) }))
+    }
+
+    /// Returns the reply to a query as an error, if it needs neither code of the user nor a store. The query then gets no task.
+    pub(super) fn reply_from_memory(&self, route: &Route, context: &Context) -> Result<(), Status> {
+        let may_wait = self.has_layers() || self.cache.records.has_store() || context.is_lookup_only();
+        if may_wait || route.idempotency != Idempotency::Keyed {
+            return Ok(());
+        }
+
+        let mut reply = self.dispatch_query(route, context, false)?;
+        match reply.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())) {
+            Poll::Ready(Err(note)) => Err(note),
+            _ => Ok(()),
+        }
     }
 
     /// Replies to a client which reports that requests have passed this server by. The report has no credentials, because the cause

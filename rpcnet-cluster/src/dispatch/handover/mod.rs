@@ -171,8 +171,12 @@ impl<'a> HandoverRun<'a> {
     }
 
     async fn connect(&self, target: &Arc<Endpoint>) -> Result<ServerRecords, QueryFailure> {
+        if let Some(records) = target.open_records() {
+            return Ok(records);
+        }
+
         let deadline = connect_deadline(self.call.deadline.into());
-        query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))
+        Box::pin(query::connect(target, deadline)).await.map_err(|status| (Arc::clone(target), status))
     }
 
     /// Asks the possible owners of the request id, and then the workers that their notes name.

@@ -50,6 +50,7 @@ pub(super) async fn possible_owners(
     let members = reach_members(call, turn, &ranking).await?;
     let mut search = Search::Start;
     let mut owners = Vec::new();
+    let mut connecting = 0;
 
     for (index, worker) in ranking.iter().enumerate() {
         if Some(index) == target_index {
@@ -70,7 +71,10 @@ pub(super) async fn possible_owners(
             None if !precedes && search == Search::Done => break,
             None if !precedes && let Some(known) = search.excluded(worker, call.timeout()) => Some(known),
             None => {
-                ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
+                let ahead = ranking.iter().take(index + CONNECTS_AHEAD).skip(index.max(connecting));
+                ahead.for_each(Endpoint::connect_in_background);
+                connecting = index + CONNECTS_AHEAD;
+
                 records_of(call, turn, worker).await?
             }
         };
