@@ -1,6 +1,8 @@
 //! Tests of `RedisStore` with a local `redis-server`: conformance, leases, fences, several servers, and an unavailable
 //! Redis.
 
+mod batches;
+
 use std::{
     io::{BufRead as _, BufReader},
     process::{Child, Command, Stdio},

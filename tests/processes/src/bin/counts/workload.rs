@@ -156,7 +156,7 @@ impl Workload {
             match (self, &mut items) {
                 (_, Some(items)) => line = items.next().await.ok_or("the stream has ended early")??,
                 (Self::Keyed | Self::Handover, _) => {
-                    line = client.keyed(Uuid::from_u128(fastrand::u128(..)), line).await?
+                    line = client.keyed(Uuid::from_u128(fastrand::u128(..)), line).await?;
                 }
                 (Self::Large, _) => drop(client.image(image.clone()).await?),
                 _ => line = client.line(line).await?,
