@@ -33,6 +33,11 @@ impl OwnServer {
 
     /// Returns the entry of this process if it is the only worker that can take the call.
     pub(super) fn only_worker(&self, shared: &ClientShared, request: &Request) -> Option<Worker> {
+        // Only a channel marks an attempt as older than the records.
+        if request.tracking_id().is_some_and(|id| shared.request_ids.is_untraceable(id)) {
+            return None;
+        }
+
         let own_id = shared.registry.balancer().own_node?;
         let snapshot = shared.registry.snapshot();
 

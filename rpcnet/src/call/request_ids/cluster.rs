@@ -92,6 +92,13 @@ impl<W: Copy + PartialEq> ClusterRequestIds<W> {
     }
 }
 
+impl<W> ClusterRequestIds<W> {
+    /// See [`mark_untraceable`](Self::mark_untraceable).
+    pub fn is_untraceable(&self, id: Uuid) -> bool {
+        self.0.read(id, |tracked| Some(tracked.is_untraceable)) == Some(true)
+    }
+}
+
 impl<W> Default for ClusterRequestIds<W> {
     fn default() -> Self {
         Self(IdTable::new())
@@ -207,7 +214,7 @@ impl<W: Debug + Send> ChannelHistory for OfChannels<W> {
     }
 
     fn is_untraceable(&self, id: Uuid) -> bool {
-        self.table().read(id, |tracked| Some(tracked.is_untraceable)) == Some(true)
+        self.0.is_untraceable(id)
     }
 }
 
