@@ -22,6 +22,9 @@ use crate::{
 /// The longest wait for the previous batch. A commit usually takes less. If it is stuck, later claims use other connections.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
 
+/// The part of the store's timeout after which a batch is split: 100 ms by default. One of its claims can be waiting for a lock.
+const BATCH_TIMEOUT_DIVISOR: u32 = 20;
+
 pub(super) struct Claims {
     database: Database,
     settings: PostgresSettings,
@@ -119,7 +122,7 @@ impl Claims {
             let row = match &mut rows {
                 Ok(rows) => Some(rows.pop().ok_or(DatabaseError::Protocol)),
                 // One claim can be the cause, for example with a lock on its row.
-                Err(DatabaseError::Rejected { .. }) if claims.len() > 1 => None,
+                Err(error) if claims.len() > 1 && error.code().is_some() && !error.is_starting() => None,
                 Err(error) => Some(Err(error.clone())),
             };
             // Sending fails if the claim was cancelled. It then counts as lost.
@@ -157,8 +160,15 @@ impl Claims {
         let skips_flush = !self.settings.flush_claims && claims.iter().all(|claim| claim.permits_rerun);
         let set_flush = if skips_flush { ", set_config('synchronous_commit', 'off', true)" } else { "" };
 
-        let query =
+        let mut query =
             format!("SELECT claimed.*, {has_failed_over} AS has_failed_over{set_flush} FROM {source}");
+        if claims.len() > 1 {
+            // The last statement has no such timeout. If that expired just before the commit, it would end the wait for the standby.
+            let millis = (*timeout / BATCH_TIMEOUT_DIVISOR).as_millis().max(1);
+            query = format!(
+                "SET LOCAL statement_timeout = {millis}; {query}; SET LOCAL statement_timeout TO DEFAULT; SELECT WHERE false"
+            );
+        }
         connections.run_tracked(&query, *timeout, may_have_run).await
     }
 }

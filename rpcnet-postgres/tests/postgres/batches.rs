@@ -104,3 +104,17 @@ async fn the_other_claims_of_a_batch_finish_while_one_waits_for_a_lock() {
     holder.commit().await.unwrap();
     expect_numbers(1, calls).await;
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_slow_claim_makes_no_other_one_time_out() {
+    let postgres = start_postgres();
+    extract_first_record(&postgres).await;
+    postgres.sql(&format!(
+        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1000); RETURN NEW; END';
+         CREATE TRIGGER stall BEFORE INSERT ON rpcnet.records FOR EACH ROW WHEN (NEW.id = '{}') EXECUTE FUNCTION stall()",
+        postgres.sql("SELECT id FROM first")
+    ));
+
+    expect_numbers(2, start_calls(&start_server(&postgres).await, 10).split_off(1)).await;
+}

@@ -1,7 +1,10 @@
 //! Lets concurrent operations of a store share a round trip. There is no timer, so a single operation does not wait for more.
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    runtime::{self, Handle},
+    sync::{mpsc, oneshot},
+};
 
 use crate::base::scheduling::requeue;
 
@@ -13,7 +16,14 @@ type Entry<T, R> = (T, oneshot::Sender<R>);
 
 /// The batch that still accepts operations of the type `T`, with results of the type `R`.
 #[derive(Debug)]
-pub struct Batches<T, R>(Mutex<Option<mpsc::Sender<Entry<T, R>>>>);
+pub struct Batches<T, R>(Mutex<Option<OpenBatch<T, R>>>);
+
+#[derive(Debug)]
+struct OpenBatch<T, R> {
+    entries: mpsc::Sender<Entry<T, R>>,
+    /// Operations of other runtimes do not join, because this one can be blocked or stop.
+    runtime: runtime::Id,
+}
 
 /// A batch, as its task sees it.
 #[derive(Debug)]
@@ -28,15 +38,19 @@ impl<T, R> Batches<T, R> {
         F: Future<Output = ()> + Send + 'static,
     {
         let (sender, result) = oneshot::channel();
+        let runtime = Handle::current().id();
+
         let mut open = self.0.lock();
-        if let Some(Ok(place)) = open.as_ref().map(mpsc::Sender::try_reserve) {
+        if let Some(batch) = open.as_ref().filter(|batch| batch.runtime == runtime)
+            && let Ok(place) = batch.entries.try_reserve()
+        {
             place.send((operation, sender));
             return result;
         }
 
         let (entries, batch) = mpsc::channel(BATCH_MAX);
         // A new channel has room.
-        drop(open.insert(entries).try_send((operation, sender)));
+        drop(open.insert(OpenBatch { entries, runtime }).entries.try_send((operation, sender)));
         drop(open);
 
         tokio::spawn(run(Batch(batch)));
@@ -81,6 +95,16 @@ mod tests {
             assert_eq!(batches.add((), reply_with_size).await, Ok(1));
         }
         assert!(started_at.elapsed().is_zero());
+    }
+
+    #[test]
+    fn a_stopped_runtime_holds_up_no_operation_of_another_one() {
+        let batches = Batches::default();
+        let [stopped, running] = [(); 2].map(|()| runtime::Builder::new_current_thread().build().unwrap());
+
+        let _entered = stopped.enter();
+        let _waiting = batches.add((), reply_with_size);
+        assert_eq!(running.block_on(async { batches.add((), reply_with_size).await }), Ok(1));
     }
 
     #[tokio::test]

@@ -102,12 +102,11 @@ async fn run_together(script: &RecordScript, secret: u128, operations: &[QueuedO
     };
 
     let outcomes = replies.into_iter().skip(1).map(|reply| match reply {
-        Value::Array(reply) if reply_text(&reply, 0) == Some("out_of_memory") => {
-            Outcome { reply: None, may_have_run }
+        Value::Array(reply) if reply_text(&reply, 0) != Some("out_of_memory") => {
+            Outcome { reply: Some(Ok(reply)), may_have_run }
         }
-        Value::Array(reply) => Outcome { reply: Some(Ok(reply)), may_have_run },
-        // One of its commands has failed. Alone, it gets the error of Redis.
-        _ => Outcome { reply: None, may_have_run: true },
+        // Alone, it can free more memory, or gets the error of its failed command.
+        _ => Outcome { reply: None, may_have_run },
     });
     outcomes.collect()
 }

@@ -75,4 +75,9 @@ async fn a_damaged_record_fails_no_other_claim_of_its_batch() {
 
     assert!(matches!(&errors[..], [error] if error.to_string().contains("WRONGTYPE")), "{errors:?}");
     assert_eq!(totals(&store).await, [19, 19, 1900, 1900]);
+    assert_eq!(
+        Arc::strong_count(&store.inner.lost_claims),
+        1,
+        "each failed release would replace the connection"
+    );
 }
