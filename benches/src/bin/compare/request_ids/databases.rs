@@ -52,8 +52,8 @@ impl Databases {
 
     /// Creates a database with this number of earlier requests, and returns its URL.
     pub(super) fn add_postgres(&self, name: &str, records: u32) -> Result<String, BoxError> {
-        self.postgres.sql(&format!("CREATE DATABASE {name}"));
-        let url = format!("{}&dbname={name}", self.postgres.url());
+        self.postgres.sql(&format!("CREATE DATABASE bench_{name}"));
+        let url = format!("{}&dbname=bench_{name}", self.postgres.url());
 
         let fill = format!(
             "INSERT INTO requests SELECT gen_random_uuid(), repeat('x', 150)::bytea FROM generate_series(1, {records});
