@@ -52,7 +52,6 @@ pub(super) struct Call<'a> {
     pub(super) shared: &'a ClientShared,
     pub(super) policy: &'a CallPolicy,
     pub(super) request: &'a mut Request,
-    pub(super) placement: Placement,
     pub(super) streaming: Option<StreamingParts>,
     pub(super) started_at: Instant,
     pub(super) deadline: Instant,
@@ -85,6 +84,12 @@ impl Call<'_> {
         bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs_f64(bytes as f64 / RESENT_BYTES_PER_SECOND))
     }
 
+    /// It is not a field, because that would enlarge the future of each call.
+    #[inline]
+    pub(super) fn placement(&self) -> Placement {
+        Placement::of(self.request)
+    }
+
     #[inline]
     pub(super) fn is_keyed(&self) -> bool {
         self.request.request_id.is_some()
@@ -93,7 +98,7 @@ impl Call<'_> {
     /// Returns the key of a method with `#[rpc(route)]`.
     #[inline]
     pub(super) fn route_key(&self) -> Option<u64> {
-        if let Placement::ByRoute(key) = self.placement { Some(key) } else { None }
+        self.request.options.get_route_key()
     }
 
     /// Returns the key of the route, or the affinity key if the strategy uses it.
@@ -110,7 +115,7 @@ impl Call<'_> {
     pub(super) fn owner<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
         let mut owner = None;
         for worker in &snapshot.workers {
-            let rank = self.placement.rank(worker.endpoint());
+            let rank = self.placement().rank(worker.endpoint());
 
             // The rank costs less than the check of the selector and the service.
             if owner.as_ref().is_none_or(|(best, _)| rank < *best)
@@ -180,6 +185,6 @@ impl Call<'_> {
             .hedge
             .or(self.request.hedge.then_some(Hedge::AtP95))
             .filter(|hedge| *hedge != Hedge::Never)?;
-        (self.streaming.is_none() && !self.placement.is_routed() && self.permits_overlap()).then_some(hedge)
+        (self.streaming.is_none() && !self.placement().is_routed() && self.permits_overlap()).then_some(hedge)
     }
 }

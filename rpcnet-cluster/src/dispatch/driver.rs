@@ -27,7 +27,6 @@ use super::{
     call_report::CallReport,
     failed_worker::{end_if_worker_fails, wait_for_failure},
     handover::HandoverRun,
-    placement::Placement,
     plan::{Attempt, Outcome, Plan, Step},
     retry::Parallel,
     settings::CallPolicy,
@@ -96,17 +95,7 @@ impl<'a> Driver<'a> {
             request.options.current_parent()
         });
 
-        let placement = Placement::of(request);
-        let call = Call {
-            shared,
-            policy,
-            request,
-            placement,
-            streaming,
-            started_at,
-            deadline,
-            random: fastrand::f64,
-        };
+        let call = Call { shared, policy, request, streaming, started_at, deadline, random: fastrand::f64 };
         Self {
             plan: Plan::new(call, is_reported),
             deadline_origin,

@@ -167,7 +167,7 @@ fn ranking(call: &Call<'_>, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
         .filter(|worker| call.shared.selection.serves(worker, call.request))
         .map(|worker| Arc::clone(worker.endpoint()))
         .collect();
-    ranking.sort_by_cached_key(|worker| call.placement.rank(worker));
+    ranking.sort_by_cached_key(|worker| call.placement().rank(worker));
     ranking
 }
 

@@ -305,7 +305,7 @@ impl<'a> Plan<'a> {
         let needs_query =
             self.handover.is_some() && endpoint.last_records().is_some_and(|records| !records.is_shared);
         self.call.request.wait_for_capacity =
-            !is_first || is_only_worker || needs_query || self.call.placement.is_routed();
+            !is_first || is_only_worker || needs_query || self.call.placement().is_routed();
         self.new_attempt(now, endpoint, None)
     }
 

@@ -110,7 +110,7 @@ impl Route<'_> {
     ) -> Option<&'w Worker> {
         let call = self.call;
         let is_new = self.schedule.can_start_first_attempt(now) && self.schedule.pinned_to().is_none();
-        if !is_new || !matches!(call.placement, Placement::ById(_)) || call.policy.affinity.is_some() {
+        if !is_new || !matches!(call.placement(), Placement::ById(_)) || call.policy.affinity.is_some() {
             return None;
         }
 
@@ -125,7 +125,7 @@ impl Route<'_> {
 
     fn can_sample(&self, now: Instant, snapshot: &Arc<Snapshot>) -> bool {
         let Call { shared, request, .. } = self.call;
-        match self.call.placement {
+        match self.call.placement() {
             Placement::Balanced => self.scope() == PickScope::Sample,
             Placement::ByRoute(_) => false,
             Placement::ById(_) => {
@@ -137,7 +137,7 @@ impl Route<'_> {
     }
 
     fn scope(&self) -> PickScope {
-        match self.call.placement {
+        match self.call.placement() {
             Placement::Balanced => {
                 self.call.shared.registry.balancer().scope(self.call.policy.affinity.is_some())
             }
@@ -150,7 +150,7 @@ impl Route<'_> {
     #[inline]
     fn status(&self, now: Instant, worker: &Worker) -> EndpointStatus {
         let (call, endpoint) = (self.call, worker.endpoint());
-        let is_routed = call.placement.is_routed();
+        let is_routed = call.placement().is_routed();
         let status = if is_routed {
             self.route_status(now, worker)
         } else {
@@ -259,7 +259,7 @@ impl Route<'_> {
         }
         available.retain(|status| status.service < Standing::LacksMethod);
 
-        match self.call.placement {
+        match self.call.placement() {
             Placement::Balanced => {}
             Placement::ByRoute(key) => self.keep_worker_of_key(key, &mut available),
             Placement::ById(_) => self.ignore_suspicion(now, &mut available),
@@ -361,7 +361,7 @@ impl Route<'_> {
 
     /// Returns the one of these indexes that the request id or the route selects, or `None` if the strategy decides.
     fn pick_owner(&self, available: &AvailableWorkers<'_>, indexes: &[usize]) -> Option<usize> {
-        let placement = Some(self.call.placement)
+        let placement = Some(self.call.placement())
             .filter(|placement| placement.is_routed() || available.needs_handover)?;
         indexes.iter().copied().min_by_key(|index| placement.rank(available.workers[*index].endpoint()))
     }
