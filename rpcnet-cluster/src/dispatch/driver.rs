@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use rpcnet::{
     Executed, Idempotency, Reason, Request, Response, ResponseKind, Status,
     private::{
-        CallSpan, DeadlineOrigin, Failure, ReplayableBody, SentCall, TrackedCall,
+        CallSpan, DeadlineOrigin, Failure, ReplayableBody, SentCall,
         plain_json::{self, ErrorDetails},
         take_unsent_id, watch,
     },
@@ -30,15 +30,10 @@ use super::{
     plan::{Attempt, Outcome, Plan, Step},
     retry::Parallel,
     settings::CallPolicy,
-    twins::{announce_attempt, wait_for_twin},
+    twins::{MovingId, wait_for_twin},
     watch::ConnectionWatch,
 };
-use crate::{
-    base::{Instance, add_clamped},
-    endpoint::Endpoint,
-    metrics,
-    registry::Snapshot,
-};
+use crate::{base::add_clamped, endpoint::Endpoint, metrics, registry::Snapshot};
 
 /// A shorter wait is not worth two writes to the journal of a step.
 const JOURNALED_WAIT_MIN: Duration = Duration::from_millis(100);
@@ -48,8 +43,8 @@ pub(super) struct Driver<'a> {
     plan: Plan<'a>,
     deadline_origin: DeadlineOrigin,
     span: CallSpan,
-    /// `Some` for a keyed call.
-    tracked: Option<TrackedCall<'a, Instance>>,
+    /// `Some` if this is the first call of the process with its request id.
+    moving_id: Option<MovingId>,
     /// The attempts of a write that have lost their race.
     cancelled_writes: Vec<ConnectionWatch>,
     /// Since when a worker of this call has been silent.
@@ -100,7 +95,7 @@ impl<'a> Driver<'a> {
             plan: Plan::new(call, is_reported),
             deadline_origin,
             span,
-            tracked: None,
+            moving_id: None,
             cancelled_writes: Vec::new(),
             unresponsive_since: None,
         }
@@ -113,19 +108,14 @@ impl<'a> Driver<'a> {
         if !self.plan.admit(step_at) {
             return self.finish_throttled();
         }
-
-        let mut is_id_unsent = false;
+        let mut is_id_unsent = self.plan.call().request.request_id.is_some_and(take_unsent_id);
         if let Some(id) = self.plan.call().request.tracking_id() {
-            is_id_unsent = self.plan.call().request.request_id.is_some_and(take_unsent_id);
-            let tracked = self.tracked.insert(self.plan.call().shared.request_ids.track(id));
-
-            if !tracked.is_first() {
-                if let Err(status) = Box::pin(wait_for_twin(self.plan.call(), tracked)).await {
-                    return self.finish(Err(status));
-                }
-                self.plan.follow_earlier_call();
-                step_at = now();
+            match Box::pin(wait_for_twin(self.plan.call(), id)).await {
+                Ok(moving_id) => self.moving_id = moving_id,
+                Err(status) => return self.finish(Err(status)),
             }
+            self.plan.follow_earlier_call();
+            step_at = now();
         }
 
         loop {
@@ -155,8 +145,8 @@ impl<'a> Driver<'a> {
                         return self.finish(Ok(response));
                     }
                     is_id_unsent = false;
-                    if let Some(tracked) = &self.tracked {
-                        tracked.set_refusable_until(None);
+                    if let Some(id) = &self.moving_id {
+                        id.handle_failed();
                     }
                 }
                 Step::Wait { until } => {
@@ -366,8 +356,12 @@ impl<'a> Driver<'a> {
         let RunningAttempt { attempt, span, watch } = running;
         let call = self.plan.call();
         let now = attempt.started_at.into();
-        if let Some(tracked) = &self.tracked {
-            announce_attempt(call, tracked, attempt);
+        if let Some(id) = &self.moving_id {
+            // The wait at the worker starts after the upload.
+            id.handle_sent(
+                now,
+                attempt.terms.wait.map_or(Duration::ZERO, |wait| wait.max() + call.resend_cost()),
+            );
         }
 
         let mut request = Request { prior_attempt: attempt.prior, ..call.request.clone_without_items() };

@@ -23,7 +23,6 @@ mod hedge;
 mod latency_histogram;
 mod methods;
 mod own_server;
-mod placement;
 mod plan;
 mod pressure;
 mod refusals;

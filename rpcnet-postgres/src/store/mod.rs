@@ -1,6 +1,5 @@
 //! Stores the records of keyed calls in PostgreSQL, where several servers share them.
 
-mod claims;
 mod commit;
 mod database;
 mod history;

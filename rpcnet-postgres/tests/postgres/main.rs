@@ -4,7 +4,6 @@
 #![expect(clippy::unwrap_used, reason = "a panic reports its location")]
 
 mod bank;
-mod batches;
 mod commit;
 mod connect;
 mod format;

@@ -35,15 +35,13 @@ pub use self::{
     http_caller::{HttpCaller, KeyRoute},
     options::CallOptions,
     request::{MethodName, Request},
-    request_ids::{ClusterRequestIds, PriorAttempt, RequestIdTracker, TrackedCall, Twin},
+    request_ids::{PriorAttempt, RequestIdTracker},
     response::Response,
     sent_requests::{SentCall, SentRequests},
 };
 pub(crate) use self::{
-    context::Cancellation,
     drain_notice::{DrainNotice, GracePeriod},
     keyed_execution::KeyedExecution,
     peer::PeerInfo,
-    request_ids::ChannelHistory,
     retry_history::RetryHistory,
 };

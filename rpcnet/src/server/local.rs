@@ -13,13 +13,13 @@ use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use tracing::Instrument;
 
 use super::{
-    detached::aborted_status,
-    dispatcher::RequestDispatcher,
+    dispatcher::{RequestDispatcher, aborted_status},
     handler::{CallPermits, ReceivedRequest},
     resumable::Handover,
+    scheduling::requeue,
 };
 use crate::{
-    base::{Executed, Reason, ResponseMark, Status, scheduling::requeue, watch},
+    base::{Executed, Reason, ResponseMark, Status, watch},
     call::{Context, PeerInfo, Request, Response, nested_outcome::Attempts},
     codec::Codecs,
     streaming::{StreamSender, Streaming},

@@ -94,16 +94,16 @@ pub(super) fn record_response(
 pub(super) fn record_keyed_failure(call: &mut Call<'_>, attempt: &Attempt, executed: Executed) {
     let Some(id) = call.request.tracking_id() else { return };
     if executed == Executed::No {
-        call.shared.request_ids.record_rejection(id, attempt.prior.is_none());
+        call.shared.request_ids.record_rejection(id);
     }
 
     let first_sent_at = match attempt.prior {
-        None if executed == Executed::No => return,
+        None if executed == Executed::No => return call.shared.request_ids.forget(id),
         None => attempt.started_at,
         Some(prior) => prior.first_sent_at,
     };
 
-    // This binds the call to the workers that can have its record.
+    // The tracker of a busy client can drop the id before the next attempt.
     call.request.options = std::mem::take(&mut call.request.options).first_sent_at(first_sent_at);
 }
 

@@ -10,7 +10,7 @@ use super::{
     scheduler::{Ending, Run},
     set_flag,
 };
-use crate::base::scheduling::requeue;
+use crate::server::scheduling::requeue;
 
 /// The time in one poll from which a handler counts as computing.
 const COMPUTING_MIN: Duration = Duration::from_micros(500);

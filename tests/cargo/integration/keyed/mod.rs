@@ -4,4 +4,3 @@ mod retries;
 pub(crate) mod shared_store;
 mod steps;
 mod store_errors;
-mod tasks;

@@ -3,9 +3,9 @@
 //! Each measurement gets new processes, so that it does not depend on the memory that earlier ones left behind.
 
 mod link;
-pub(crate) mod messages;
+mod messages;
 pub(crate) mod report;
-pub(crate) mod rpc;
+mod rpc;
 #[cfg(feature = "peers")]
 mod tarpc;
 #[cfg(feature = "peers")]
@@ -45,7 +45,7 @@ pub(crate) fn compare(workloads: &[Workload], args: &Args) -> Result<Report, Box
     Ok(report)
 }
 
-pub(crate) fn measure(
+fn measure(
     workload: Workload,
     framework: Framework,
     args: &Args,
