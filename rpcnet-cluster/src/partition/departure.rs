@@ -18,7 +18,9 @@ impl PartitionDetector {
     /// Declares that the missing members have left, if none of them will return. Gossip then removes them from all baselines, also from
     /// those of earlier releases.
     pub(super) fn declare_departures(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
-        let may_decide = self.baseline.is_formed && self.witnesses.is_none();
+        // A leaving node only follows a peer with the quorum. It can have missed that peer's gossip, and no sync repeats a departure.
+        let is_staying = self.witnesses.is_none();
+        let may_decide = self.baseline.is_formed && (is_staying || self.peer_reports.any_from_quorum_side());
         if !self.baseline.has_losses() || !may_decide || !self.knows_all_losses(now, view) {
             return;
         }
@@ -26,7 +28,8 @@ impl PartitionDetector {
         // A side with the quorum replaces its baseline anyway, so a crash stays a failure there.
         let lacks_quorum = !self.is_on_quorum_side();
         // A leaving member can have a witness that an outdated baseline lacks.
-        let knows_witnesses = !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
+        let knows_witnesses =
+            is_staying && !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
         let baseline = &mut self.baseline;
 
         // The record of a member that has just appeared can be old gossip about a predecessor.

@@ -1,5 +1,6 @@
 //! Tests of the partition detector of one node, in virtual time.
 
+mod departure;
 mod exclusion;
 mod newcomers;
 mod properties;
@@ -26,6 +27,8 @@ struct TestDetector {
     without_contact: bool,
     /// The peers report that they do not hold the quorum.
     peers_in_minority: bool,
+    /// The node that runs at the address of each lost member.
+    successor: Option<usize>,
     events: Vec<ClusterEvent>,
 }
 
@@ -56,6 +59,7 @@ impl TestDetector {
             not_joined: false,
             without_contact: false,
             peers_in_minority: false,
+            successor: None,
             events: Vec::new(),
         };
         (1..nodes).for_each(|other| node.change_member(other, None, NodeState::Alive, false));
@@ -108,7 +112,7 @@ impl TestDetector {
                 unresponsive: &unresponsive,
                 contacted_at: (!self.without_contact).then_some(self.now),
                 visible_members: &visible_members,
-                member_at: &|_| None,
+                member_at: &|_| self.successor.map(node_id),
             };
             if self.detector.is_due(self.now, false, !unresponsive.is_empty()) {
                 self.detector.evaluate(self.now, &view, &mut Rng::with_seed(1));
