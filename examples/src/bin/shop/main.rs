@@ -1,8 +1,8 @@
 //! A shop of seven processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and retries.
 
-mod carts;
 mod outbox;
 mod services;
+mod suggestions;
 
 use std::{
     env, io,
@@ -20,12 +20,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use carts::{CartsClient, CartsServer, MemoryCarts};
 use outbox::Outbox;
 use services::{
     Cards, CheckoutClient, CheckoutServer, CurrencyClient, CurrencyServer, PaymentClient, PaymentServer,
     Rates, ShippingClient, ShippingServer, Till, Warehouse,
 };
+use suggestions::{Cache, SuggestionsClient, SuggestionsServer};
 
 const PRICE: u64 = 2_500;
 
@@ -41,12 +41,12 @@ async fn main() -> rpcnet::Result<()> {
 
     let web = App::from_vars([("RPCNET_LABEL", "web")])?.join().await?;
     let workers =
-        ["currency", "shipping", "payment", "checkout", "carts-1", "carts-2"].map(|tier| start(tier, &web));
+        ["currency", "shipping", "payment", "checkout", "cache-1", "cache-2"].map(|tier| start(tier, &web));
     let workers = workers.into_iter().collect::<io::Result<Vec<_>>>()?;
 
-    // A worker that joined later would take over some users, without their carts.
+    // A worker that joined later would take over some users, with an empty cache.
     timeout(START_TIME, wait_for_workers(&web, workers.len())).await?;
-    fill_cart(&web).await?;
+    show_suggestions(&web).await?;
     place_orders(web.client().ready_timeout(START_TIME)).await
 }
 
@@ -56,16 +56,19 @@ async fn wait_for_workers(web: &App, count: usize) {
     }
 }
 
-// ANCHOR: cart
-async fn fill_cart(web: &App) -> rpcnet::Result<()> {
-    let carts = CartsClient::new(web.client());
+// ANCHOR: suggestions
+async fn show_suggestions(web: &App) -> rpcnet::Result<()> {
+    let suggestions = SuggestionsClient::new(web.client());
+
+    let mut hits = 0;
     for _ in 0..10 {
-        carts.add("ann".into(), 250).await?;
+        let (_products, was_cached) = suggestions.products("ann".into()).await?;
+        hits += u32::from(was_cached);
     }
-    println!("a cart with ten items: {} cents", carts.total("ann".into()).await?);
+    println!("ten reads of Ann's suggestions: {hits} from the cache");
     Ok(())
 }
-// ANCHOR_END: cart
+// ANCHOR_END: suggestions
 
 async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
     let outbox = Outbox {
@@ -137,7 +140,7 @@ async fn serve(tier: &str) -> rpcnet::Result<()> {
             payment: PaymentClient::new(client.clone()),
             shipping: ShippingClient::new(client),
         })),
-        "carts-1" | "carts-2" => app.service(CartsServer::new(MemoryCarts::default())),
+        "cache-1" | "cache-2" => app.service(SuggestionsServer::new(Cache::default())),
         "payment" => app.service(PaymentServer::new(Cards::default())),
         "shipping" => app.service(ShippingServer::new(Warehouse(CurrencyClient::new(client)))),
         "currency" => app.service(CurrencyServer::new(Rates::default())),
