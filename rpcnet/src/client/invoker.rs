@@ -21,6 +21,11 @@ use crate::{
 ///
 /// The future completes with the response of the method. The streams of the call can continue after that.
 ///
+/// An invoker that wraps another one must await it in the same task, and edit the request's options instead of replacing them.
+/// Suppose that a handler calls a payment service through your invoker, and that service marks its error as not executed. The mark
+/// returns through the task, or through the options if the call is a step. After a `tokio::spawn`, or with new [`CallOptions`], the
+/// handler misses it and treats the error as final. A keyed handler then records that error, and each retry gets it.
+///
 /// ```
 /// use rpcnet::{CallInvoker, Codec, Request, Response, ResponseKind, Status, rpc_trait};
 ///
