@@ -162,11 +162,10 @@ impl Admission {
         let deadline = context.deadline();
         let waited = context.waited();
 
-        // A client balances calls by their latency, but sends a keyed one to the worker of its request id, and one that has waited to
-        // any worker with room. Only keyed calls avoid an unproven line: nested calls inherit a wait, and would often search in vain.
-        let is_keyed = context.request_id().is_some();
-        let avoids_lines = is_keyed || !waited.is_zero();
-        let needs_estimate = is_keyed && !waited.is_zero();
+        let can_leave = context.head().queue.wait.is_some_and(|wait| wait.max().is_zero());
+
+        // Only keyed calls avoid an unproven line: nested calls inherit a wait, and would often search in vain.
+        let needs_estimate = context.request_id().is_some() && !waited.is_zero();
 
         let state = self.try_lock();
         if state.is_none() && !needs_estimate && self.method(method).is_unlimited.load(Relaxed) {
@@ -179,7 +178,7 @@ impl Admission {
         }
         let mut state = state.unwrap_or_else(|| self.lock());
 
-        if avoids_lines && state.scheduler.wait_in_line(now, method, needs_estimate).is_some() {
+        if can_leave && state.scheduler.wait_in_line(now, method, needs_estimate).is_some() {
             return None;
         }
 

@@ -167,7 +167,7 @@ async fn calls_without_the_lock_lead_to_the_same_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_has_waited_elsewhere_does_not_enter_a_proven_line() {
+async fn a_call_that_can_go_elsewhere_does_not_enter_a_proven_line() {
     let (admission, get, _) = admission(10_000);
     let deadline = || Some(now() + 4_000 * STEP);
 
@@ -178,9 +178,12 @@ async fn a_call_that_has_waited_elsewhere_does_not_enter_a_proven_line() {
         advance(STEP).await;
     }
 
-    let mut head = CallHead::plain("get");
-    head.queue.wait = Some(WaitLimit::new(Duration::ZERO, STEP));
-    assert!(admission.try_admit(get, &Context::new(head, deadline(), &Arc::default())).is_none());
+    let starts = |wait_max| {
+        let mut head = CallHead::plain("get");
+        head.queue.wait = Some(WaitLimit::new(wait_max, Duration::ZERO));
+        admission.try_admit(get, &Context::new(head, deadline(), &Arc::default())).is_some()
+    };
+    assert_eq!([Duration::ZERO, STEP].map(starts), [false, true]);
 }
 
 /// The calls have no deadline, so a lost wake-up leaves one in the queue at the end of a round.
