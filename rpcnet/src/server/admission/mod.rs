@@ -1,8 +1,7 @@
 //! Admission control: starts each call of a server when its method has room, and rejects those that cannot finish.
 //!
-//! `scheduler` decides. This file gives it the time, and wakes the calls that wait. `deferred` keeps calls from waiting for its lock.
+//! `scheduler` decides. This file gives it the time, and wakes the calls that wait.
 
-mod deferred;
 mod drain;
 mod load;
 mod permit;
@@ -23,19 +22,18 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep_until},
 };
 
 pub use self::load::{MethodLoad, ServerLoad};
+pub(crate) use self::{permit::RunPermit, resources::Resource, slots::SlotGroup};
 use self::{
-    deferred::{Event, EventReceiver, EventSender},
     scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket},
     stream::SlotStreams,
 };
-pub(crate) use self::{permit::RunPermit, resources::Resource, slots::SlotGroup};
 use super::{builder::Server, method_limits::LimitKind, router::Router};
 use crate::{
     base::{MethodId, ResumeMark, Status, WaitLimit},
@@ -53,9 +51,7 @@ pub(crate) struct Admission {
     pub(super) connections_opened: AtomicU64,
     /// By their index in the scheduler. Set when the server starts to serve.
     methods: OnceLock<Vec<AdmittedMethod>>,
-    /// Use [`lock`](Self::lock), which applies the `events`.
     state: Mutex<State>,
-    events: EventSender,
     slot_streams: SlotStreams,
     /// Wakes the task of the timer.
     timer_changed: Notify,
@@ -64,7 +60,6 @@ pub(crate) struct Admission {
 #[derive(Debug)]
 struct State {
     scheduler: Scheduler,
-    events: EventReceiver,
     waiters: HashMap<Ticket, (DecisionSender, CallSource)>,
     /// The last rejection of a call that needs slots, by their name.
     slots_rejected_at: BTreeMap<Arc<str>, std::time::Instant>,
@@ -87,8 +82,6 @@ struct AdmittedMethod {
     slots: Option<Arc<str>>,
     /// Whether its last handler has kept its thread busy from start to end.
     computes: AtomicBool,
-    /// The last result of [`Scheduler::is_unlimited`].
-    is_unlimited: AtomicBool,
 }
 
 impl Admission {
@@ -108,10 +101,8 @@ impl Admission {
             hanging_max: running_max.min(calls_max as usize) / 2,
         };
 
-        let (sender, events) = deferred::buffer(running_max);
         let state = State {
             scheduler: Scheduler::new(ceilings),
-            events,
             waiters: HashMap::new(),
             slots_rejected_at: BTreeMap::new(),
             timer: None,
@@ -122,7 +113,6 @@ impl Admission {
             connections_opened: AtomicU64::new(0),
             methods: OnceLock::new(),
             state: Mutex::new(state),
-            events: sender,
             slot_streams: SlotStreams::default(),
             timer_changed: Notify::new(),
         })
@@ -142,12 +132,15 @@ impl Admission {
                 LimitKind::Off => (Gate::None, None),
             };
 
-            let index = *route.admission_index.get_or_init(|| scheduler.add_method(gate));
-            let is_unlimited = scheduler.is_unlimited(now(), index).into();
-            let slots = slots.cloned();
-            AdmittedMethod { name: route.name.clone(), gate, slots, computes: false.into(), is_unlimited }
+            route.admission_index.get_or_init(|| scheduler.add_method(gate));
+            AdmittedMethod { name: route.name.clone(), gate, slots: slots.cloned(), computes: false.into() }
         });
         self.methods.get_or_init(|| methods.collect());
+    }
+
+    #[inline]
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
     }
 
     #[inline]
@@ -167,25 +160,14 @@ impl Admission {
         // Only keyed calls avoid an unproven line: nested calls inherit a wait, and would often search in vain.
         let needs_estimate = context.request_id().is_some() && !waited.is_zero();
 
-        let state = self.try_lock();
-        if state.is_none() && !needs_estimate && self.method(method).is_unlimited.load(Relaxed) {
-            let run = Run::new(now, method, self.method(method).gate, deadline, waited);
-            let counted = Arc::default();
-
-            if self.events.try_send(Event::Started { run, counted: Arc::clone(&counted) }) {
-                return Some(RunPermit::new(self, run, Some(counted)));
-            }
-        }
-        let mut state = state.unwrap_or_else(|| self.lock());
-
+        let mut state = self.lock();
         if can_leave && state.scheduler.wait_in_line(now, method, needs_estimate).is_some() {
             return None;
         }
 
         let run = state.scheduler.try_start(now, method, deadline, waited)?;
-        self.open_or_close_buffer(&mut state);
         drop(state);
-        Some(RunPermit::new(self, run, None))
+        Some(RunPermit::new(self, run))
     }
 
     /// Waits until the call may run. Dropping the future removes it from the queue.
@@ -226,7 +208,7 @@ impl Admission {
         };
 
         let run = decision.map_err(|refusal| self.refusal_status(method, refusal))?;
-        let mut permit = RunPermit::new(self, run, None);
+        let mut permit = RunPermit::new(self, run);
         permit.let_runtime_read().await;
         Ok(permit)
     }
@@ -238,18 +220,13 @@ impl Admission {
         impl Drop for Abandoned<'_> {
             fn drop(&mut self) {
                 let state = &mut *self.0.lock();
-                self.0.handle_abandoned(state, self.1, -1);
+                state.scheduler.handle_abandoned(now(), self.1, -1);
                 self.0.flush(state);
             }
         }
 
-        self.handle_abandoned(&mut self.lock(), method, 1);
+        self.lock().scheduler.handle_abandoned(now(), method, 1);
         Abandoned(self, method)
-    }
-
-    fn handle_abandoned(&self, state: &mut State, method: usize, change: isize) {
-        state.scheduler.handle_abandoned(now(), method, change);
-        set_flag(&self.method(method).is_unlimited, state.scheduler.is_unlimited(now(), method));
     }
 
     /// Returns the number of calls that are running or queued.
@@ -277,8 +254,6 @@ impl Admission {
     /// Passes the decisions of the scheduler to their calls, and moves the timer.
     #[inline]
     fn flush(&self, state: &mut State) {
-        self.open_or_close_buffer(state);
-
         while let Some((ticket, decision)) = state.scheduler.poll_output() {
             // This cannot fail: a waiter removes its sender before its receiver is dropped.
             let _ = state.waiters.remove(&ticket).map(|(sender, _)| sender.send(decision));
@@ -367,14 +342,6 @@ impl Drop for Waiter<'_> {
             state.scheduler.handle_released(now, run, Ending::Unused);
         }
         self.admission.flush(state);
-    }
-}
-
-/// Writes only a change, so that the flag stays in the caches of all cores.
-#[inline]
-fn set_flag(flag: &AtomicBool, value: bool) {
-    if flag.load(Relaxed) != value {
-        flag.store(value, Relaxed);
     }
 }
 

@@ -74,11 +74,11 @@ struct AdmittedItems {
 impl RunPermit {
     /// Ends the handler, but lets the stream of its response keep the place.
     pub(crate) fn pass_place_to(mut self, response: &mut Response, context: &Context) {
-        let Some(items) = response.items.take_if(|_| self.call.run.has_place) else { return };
+        let Some(items) = response.items.take_if(|_| self.run.has_place) else { return };
         self.handle_stream_started();
 
         let admission = Arc::clone(&self.admission);
-        let slots = admission.method(self.call.run.method).gate.slots();
+        let slots = admission.method(self.run.method).gate.slots();
         let source = Arc::new(Mutex::new(Some(Source { items, permit: self, paused_at: Some(now()) })));
 
         let entry = slots.map(|slots| {
@@ -131,7 +131,7 @@ impl Admission {
         };
 
         // As a call time, its pause would make this call seem too late to start.
-        source.permit.call.ending = Ending::Unused;
+        source.permit.ending = Ending::Unused;
 
         // Its destructors are code of the user, which must neither delay nor fail this call.
         _ = tokio::spawn(async move { drop(source) }).await;
@@ -169,7 +169,7 @@ impl Source {
     fn handle_polled(&mut self, has_items: bool, has_ended: bool) {
         self.paused_at = (has_items || has_ended).then(now);
         if has_ended {
-            self.permit.call.ending = Ending::Returned;
+            self.permit.ending = Ending::Returned;
         }
     }
 }

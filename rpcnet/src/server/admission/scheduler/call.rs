@@ -45,7 +45,7 @@ pub(crate) struct Run {
 impl Run {
     /// Creates a run that the scheduler has not counted yet.
     #[inline]
-    pub(crate) fn new(
+    pub(super) fn new(
         started_at: Instant,
         method: usize,
         gate: Gate,
@@ -64,10 +64,6 @@ impl Run {
             returned_before: 0,
             concurrency: 0,
         }
-    }
-
-    pub(crate) fn copy_counts(&mut self, counted: &Self) {
-        *self = Self { nested_time: self.nested_time, ..*counted };
     }
 }
 

@@ -97,7 +97,7 @@ impl Line {
 
     /// Returns whether a line has recently delayed the calls.
     #[inline]
-    pub(super) fn is_proven(&self, now: Instant) -> bool {
+    fn is_proven(&self, now: Instant) -> bool {
         self.delay.is_some_and(|delay| now < delay.ends_at)
     }
 

@@ -218,13 +218,6 @@ impl Scheduler {
         (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
-    /// Returns whether only the ceiling or an unproven line can keep a call from starting, until a call of its method ends or is abandoned.
-    #[inline]
-    pub(super) fn is_unlimited(&self, now: Instant, method: usize) -> bool {
-        let Method { gate, limit, line, abandoned, .. } = &self.methods[method];
-        gate.slots().is_none() && limit.is_none() && *abandoned < ABANDONED_MIN && !line.is_proven(now)
-    }
-
     /// Returns the time in which any call was waiting.
     pub(super) fn waiting_time(&self, now: Instant) -> Duration {
         self.waiting_time
@@ -294,7 +287,7 @@ impl Scheduler {
 
     /// Counts a call that has started, and returns it with the counts of its method.
     #[inline]
-    pub(super) fn handle_started(&mut self, run: Run) -> Run {
+    fn handle_started(&mut self, run: Run) -> Run {
         let method = &mut self.methods[run.method];
         if let Some(deadline) = run.deadline {
             method.line.handle_started(run.started_at, run.waited, deadline, method.places);
