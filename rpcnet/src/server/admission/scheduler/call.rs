@@ -34,8 +34,6 @@ pub(crate) struct Run {
     pub(crate) nested_time: Duration,
     /// Whether it counts towards the slots or the automatic limit of its method.
     pub(crate) has_place: bool,
-    /// Whether it has waited in the queue of its method.
-    pub(super) was_queued: bool,
     /// The number of calls of the method that had returned before its start.
     pub(super) returned_before: u32,
     /// The calls that were running at its start, including itself.
@@ -60,7 +58,6 @@ impl Run {
             waited,
             nested_time: Duration::ZERO,
             has_place,
-            was_queued: false,
             returned_before: 0,
             concurrency: 0,
         }

@@ -120,11 +120,6 @@ impl Method {
         let has_returned = ending != Ending::Dropped;
         self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
-        // A call without a wait counts only here. At its start, it looks like the repeat of a recorded call, which does no work.
-        if self.queue.was_overloaded(run.started_at) && run.has_place && !run.was_queued {
-            self.queue.handle_passed(now, self.call_time());
-        }
-
         // Under a limit, timeouts and the calls from before it show the old line instead of the next call.
         let is_typical = match &self.limit {
             Some(limit) => has_returned && run.has_place && run.started_at > limit.started_at,

@@ -24,7 +24,7 @@ pub(super) struct Overload {
     timeout: Duration,
     cause: Cause,
     /// The start of the first phase, and after it that of the early rejections.
-    pub(super) started_at: Instant,
+    started_at: Instant,
     /// When it is over, unless a further call is lost.
     ends_at: Instant,
     rejections: Rate,
@@ -145,7 +145,7 @@ impl Overload {
         now > self.ends_at || has_shed_long
     }
 
-    /// Records the start of a call. Returns whether the overload is over. `flow` is `None` unless the call has waited in a flow with losses.
+    /// Records the start of a waiting call. Returns whether the overload is over. `flow` is `None` unless its flow has lost a call.
     pub(super) fn handle_started(
         &mut self,
         now: Instant,

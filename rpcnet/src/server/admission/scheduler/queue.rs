@@ -231,19 +231,6 @@ impl Queue {
         self.handle_loss(now, &Waiter::new(now, *call), call_time, false);
     }
 
-    /// Returns whether the current overload had started at this time. If it has lasted, its start is that of the early rejections.
-    #[inline]
-    pub(super) fn was_overloaded(&self, at: Instant) -> bool {
-        self.overload.as_ref().is_some_and(|overload| at >= overload.started_at)
-    }
-
-    /// Records a call that has run without a wait. Clients avoid a queue that sheds, so it can have no other sign of a recovery.
-    pub(super) fn handle_passed(&mut self, now: Instant, call_time: Duration) {
-        if self.overload.as_mut().is_some_and(|overload| overload.handle_started(now, call_time, None)) {
-            self.end_overload();
-        }
-    }
-
     /// Returns whether the newest call of a flow starts first.
     fn starts_newest(&self, now: Instant, id: FlowId, pace: Pace) -> bool {
         let flow = self.flows.get(&id).filter(|flow| flow.has_lost());

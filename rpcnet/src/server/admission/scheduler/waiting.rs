@@ -156,7 +156,7 @@ impl Scheduler {
                 method.counts.wait_time += now.saturating_duration_since(waiter.arrived_at);
 
                 let run = Run::new(now, index, method.gate, waiter.call.deadline, waiter.call.waited);
-                let run = self.handle_started(Run { was_queued: true, ..run });
+                let run = self.handle_started(run);
                 self.outputs.push_back((ticket, Ok(run)));
             }
             Err(refusal) => self.refuse(index, ticket, refusal),

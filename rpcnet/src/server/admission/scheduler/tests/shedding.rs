@@ -278,29 +278,6 @@ fn a_paced_batch_job_stops_losing_calls_when_the_capacity_has_recovered() {
     assert_eq!(run_job(1, 2_000).0, 0);
 }
 
-#[test]
-fn a_recovery_ends_the_early_rejections_even_if_no_call_waits_any_more() {
-    let mut server = Server::new();
-    for step in 0..900 {
-        server.call(0);
-        _ = if step % 6 == 0 { server.step() } else { server.wait() };
-    }
-
-    // The caller has further servers, and each of its calls takes a free place or moves on.
-    let mut refusal_after = |steps_per_call, steps| {
-        let mut ticket = 0;
-        for step in 0..steps {
-            _ = if step % steps_per_call == 0 { server.step() } else { server.wait() };
-            (0..2).for_each(|_| ticket = server.call_with(0, Priority::Normal, Some(Duration::ZERO)));
-        }
-        server.wait();
-        server.refusals[&ticket]
-    };
-
-    assert_eq!(refusal_after(6, 20), Refusal::Full { expected_wait: None });
-    assert!(matches!(refusal_after(1, 80), Refusal::Full { expected_wait: Some(_) }));
-}
-
 /// Runs a paced job of caller 0 that fits its timeout alone, at first beside an overload of `other`. Returns its losses per timeout after that.
 fn losses_of_paced_job_after_overload_of(other: u64) -> Vec<usize> {
     let (mut server, mut job) = (Server::new(), Vec::new());
