@@ -157,11 +157,8 @@ impl Admission {
 
         let can_leave = context.head().queue.wait.is_some_and(|wait| wait.max().is_zero());
 
-        // Only keyed calls avoid an unproven line: nested calls inherit a wait, and would often search in vain.
-        let needs_estimate = context.request_id().is_some() && !waited.is_zero();
-
         let mut state = self.lock();
-        if can_leave && state.scheduler.wait_in_line(now, method, needs_estimate).is_some() {
+        if can_leave && state.scheduler.wait_in_line(now, method).is_some() {
             return None;
         }
 

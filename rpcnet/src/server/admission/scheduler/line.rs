@@ -27,8 +27,6 @@ pub(super) struct Line {
     /// The mean reciprocal of the timeouts of the recently started calls, per second. Unlike their mean, it ignores a few very long ones.
     urgency: f64,
     delay: Option<Delay>,
-    /// The time between two returns in the last sample, if its calls were in order.
-    last_seconds_per_call: Option<f64>,
     /// The share of their timeouts that the recent calls have waited before their arrival, as they do for a full connection.
     backlog_share: f64,
     /// The time until which calls count as simultaneous, and the number of running calls before them.
@@ -105,20 +103,7 @@ impl Line {
     #[inline]
     pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
         let delay = self.delay.filter(|_| self.is_proven(now))?;
-        self.lateness(running, delay.seconds_per_call)
-    }
-
-    /// Returns by how much a call would be late behind `running` others, if the throughput of the last sample is the capacity.
-    ///
-    /// For a method with room, this is too high from a rise of the load until the next sample.
-    pub(super) fn possible_delay(&self, running: usize) -> Option<Duration> {
-        let seconds_per_call = self.last_seconds_per_call.filter(|_| running >= SAMPLE_CALLS as usize)?;
-        self.lateness(running, seconds_per_call)
-    }
-
-    #[inline]
-    fn lateness(&self, running: usize, seconds_per_call: f64) -> Option<Duration> {
-        Duration::from_secs_f64(running as f64 * seconds_per_call).checked_sub(self.target()?)
+        Duration::from_secs_f64(running as f64 * delay.seconds_per_call).checked_sub(self.target()?)
     }
 
     /// Records a call that starts behind `running` others.
@@ -221,13 +206,11 @@ impl Line {
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
         let is_line = steps >= STEPS_MIN || is_in_order && self.is_proven(now);
-        if let Some(Sample { concurrency, seconds }) = sample {
-            let seconds_per_call = seconds / concurrency;
-            self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
-
-            if is_line && seconds > target.as_secs_f64() {
-                self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
-            }
+        if let Some(Sample { concurrency, seconds }) = sample
+            && is_line
+            && seconds > target.as_secs_f64()
+        {
+            self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call: seconds / concurrency });
         }
 
         // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.

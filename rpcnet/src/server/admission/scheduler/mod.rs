@@ -134,14 +134,10 @@ impl Scheduler {
     }
 
     /// Returns how long a call would wait inside the handlers of a method, if they have a line that no limit keeps short.
-    ///
-    /// A call that `has_waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
-    pub(super) fn wait_in_line(&self, now: Instant, method: usize, has_waited: bool) -> Option<Duration> {
+    pub(super) fn wait_in_line(&self, now: Instant, method: usize) -> Option<Duration> {
         let Method { line, places, .. } = &self.methods[method];
-
-        let proven = line.expected_delay(now, *places);
-        if has_waited { proven.or_else(|| line.possible_delay(*places)) } else { proven }
+        line.expected_delay(now, *places)
     }
 
     /// Starts a call if it need not wait. `waited` is its wait before its arrival.

@@ -14,7 +14,7 @@ impl Scheduler {
         self.next_ticket += 1;
 
         // Another worker can have room. A call keeps its place in any queue, but would be the last one in a line.
-        let wait_in_line = self.wait_in_line(now, method, !call.waited.is_zero());
+        let wait_in_line = self.wait_in_line(now, method);
         if wait_in_line.is_some() && call.wait_max == Some(Duration::ZERO) {
             self.refuse(method, ticket, Refusal::Full { expected_wait: wait_in_line });
             return ticket;
