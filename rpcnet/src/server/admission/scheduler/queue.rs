@@ -8,7 +8,7 @@
 //! | normal | oldest first | until the call can no longer finish |
 //! | the flow has lost a call, unless it fits the throughput of an automatic limit | oldest first | shorter by a margin |
 //! | the flow has lost a call, has twice as many calls as fit that throughput, and calls still arrive | newest first | shorter by a margin |
-//! | the queue has lost calls for at least one timeout, also of this flow, and is still too long | newest first | at most about one call time |
+//! | the queue has lost calls for at least one timeout, also of this flow | newest first | at most about one call time |
 //!
 //! A flow that has lost no call has its whole wait. A lasting `overload` fails quickly, but only for the flows that get less than they ask
 //! for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015). That order and the margin themselves lose calls of a batch
@@ -228,7 +228,7 @@ impl Queue {
     /// Records a call for which the queue has no place.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
         self.review_overload(now, call_time);
-        self.handle_loss(now, &Waiter::new(now, *call), call_time, false);
+        self.handle_loss(now, &Waiter::new(now, *call), call_time);
     }
 
     /// Returns whether the newest call of a flow starts first.
@@ -362,22 +362,14 @@ impl Queue {
         let Some(waiter) = self.remove(ticket) else { return refusal };
 
         if refusal == Refusal::Expired {
-            self.handle_loss(now, &waiter, call_time, self.flow_fits(now, &waiter, call_time));
+            self.handle_loss(now, &waiter, call_time);
         } else if let Some(overload) = self.overload.as_mut().filter(|_| refusal == Refusal::Shed) {
             overload.handle_rejected_early(now, waiter.waited(now), call_time);
         }
         refusal
     }
 
-    /// Returns whether the newest call in the flow of a lost one can still finish, at the rate of the starts since its first loss.
-    fn flow_fits(&self, now: Instant, lost: &Waiter, call_time: Duration) -> bool {
-        let Some(flow) = self.flows.get(&lost.call.flow()) else { return false };
-
-        let wait = flow.since_loss.as_ref().and_then(|starts| starts.drain_time(now, flow.calls.len()));
-        wait.zip(self.wait_left(now, flow, call_time)).is_some_and(|(wait, left)| wait < left)
-    }
-
-    fn handle_loss(&mut self, now: Instant, waiter: &Waiter, call_time: Duration, flow_fits: bool) {
+    fn handle_loss(&mut self, now: Instant, waiter: &Waiter, call_time: Duration) {
         let Some(timeout) = waiter.timeout() else { return };
         self.update_loss_share(true);
 
@@ -394,7 +386,7 @@ impl Queue {
 
         let overload =
             self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.cause));
-        overload.handle_lost(now, call_time, flow_fits);
+        overload.handle_lost(now, call_time);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
             flow.since_loss.get_or_insert_with(|| Starts::new(now));
