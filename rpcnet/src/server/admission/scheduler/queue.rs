@@ -108,11 +108,11 @@ impl Queue {
     }
 
     /// Returns the number of calls that would start before this one, or `None` if its flow is being shed.
-    pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, pace: Pace) -> Option<usize> {
-        self.review_overload(now, pace.call_time);
+    pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, call_time: Duration) -> Option<usize> {
+        self.review_overload(now, call_time);
 
         let waiter = Waiter::new(now, *call);
-        (!self.is_shed(&waiter)).then(|| self.position(now, &waiter, pace))
+        (!self.is_shed(&waiter)).then(|| self.turns_ahead(call))
     }
 
     pub(super) fn push(&mut self, now: Instant, ticket: Ticket, call: Call, call_time: Duration) {
@@ -185,8 +185,11 @@ impl Queue {
     }
 
     /// Removes a call whose wait is over. If its client can search again, returns the number of calls that were ahead of it.
-    pub(super) fn pop_due(&mut self, now: Instant, pace: Pace) -> Option<(Ticket, Result<usize, Refusal>)> {
-        let call_time = pace.call_time;
+    pub(super) fn pop_due(
+        &mut self,
+        now: Instant,
+        call_time: Duration,
+    ) -> Option<(Ticket, Result<usize, Refusal>)> {
         self.review_overload(now, call_time);
 
         loop {
@@ -197,7 +200,7 @@ impl Queue {
                 }
                 Some((at, None)) if at <= now => {
                     let waiter = self.remove(ticket)?;
-                    return Some((ticket, Ok(self.position(now, &waiter, pace))));
+                    return Some((ticket, Ok(self.turns_ahead(&waiter.call))));
                 }
                 _ => self.set_timer(ticket, call_time),
             }
@@ -244,28 +247,9 @@ impl Queue {
                 && self.backlog_ratio(now, id, pace).is_some_and(|ratio| ratio >= f64::from(TOLERANCE))
     }
 
-    /// Estimates the number of calls that would start before one that is not in the queue.
-    ///
-    /// A call usually passes the younger ones of its flow. If its client compared the ends of the queues, it could expire in one of them while
-    /// another server starts younger calls.
-    fn position(&self, now: Instant, waiter: &Waiter, pace: Pace) -> usize {
-        /// Bounds the time under the lock. A call behind this many counts as the last one, until it has advanced.
-        const COUNTED_CALLS_MAX: usize = 256;
-
-        let id = waiter.call.flow();
-        let flow_len = self.flow_len(&waiter.call);
-        let older = self.flows.get(&id).map_or(0, |flow| {
-            flow.calls.range(..=(waiter.waits_since(), Ticket::MAX)).take(COUNTED_CALLS_MAX).count()
-        });
-
-        let is_last = older == COUNTED_CALLS_MAX || self.starts_newest(now, id, pace);
-        let ahead_in_flow = if is_last { flow_len } else { older };
-
-        let position_max = self.len() - flow_len + ahead_in_flow;
-        if self.is_outranked(&waiter.call) {
-            return position_max;
-        }
-        position_max.min((ahead_in_flow + 1) * self.order.len())
+    /// Estimates the number of calls that would start before a new one of this flow, if the flows take turns.
+    fn turns_ahead(&self, call: &Call) -> usize {
+        self.len().min((self.flow_len(call) + 1) * self.order.len())
     }
 
     /// Returns whether a call gets no turn, because one of a higher precedence waits.

@@ -3,7 +3,6 @@
 mod harmless;
 mod model;
 mod needless;
-mod position;
 mod shedding;
 
 use std::time::{Duration, Instant};

@@ -155,7 +155,7 @@ fn queue_after_loss() -> (Queue, Instant) {
         now += STEP;
     }
 
-    assert_eq!(queue.pop_due(now, pace(100.0)), Some((0, Err(Refusal::Expired))));
+    assert_eq!(queue.pop_due(now, CALL_TIME), Some((0, Err(Refusal::Expired))));
     (queue, now)
 }
 
@@ -181,15 +181,6 @@ fn a_flow_that_has_lost_a_call_keeps_its_order_and_its_whole_wait_if_it_fits_the
         next_decision(&mut queue, now, throughput)
     });
     assert_eq!(decisions, [(1, true), (1, false), (89, true)]);
-}
-
-#[test]
-fn an_old_call_counts_as_the_last_one_while_the_newest_start_first() {
-    let (mut queue, now) = queue_after_loss();
-    let old = Call { waited: TIMEOUT, ..call(now, Priority::Normal) };
-
-    let calls_ahead = [110.0, 45.0].map(|throughput| queue.calls_ahead(now, &old, pace(throughput)));
-    assert_eq!(calls_ahead, [Some(0), Some(89)]);
 }
 
 #[test]
