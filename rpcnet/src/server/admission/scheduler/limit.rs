@@ -8,7 +8,7 @@
 //! 4. All limited methods of a server aim at the highest of their needs, because they can share a pool.
 //! 5. If calls are late even at the floor, by more than other methods can cause, rule 3 applies to three times their duration.
 //! 6. The limit ends if its target or its calls take more than half of the timeout.
-//! 7. It ends if no call returns for too long, because handlers can wait for further calls.
+//! 7. It ends if no call returns on time for too long, and late ones are rare: handlers can wait for further calls, or for a slow provider.
 //! 8. It ends when no call has reached it for two timeouts.
 
 use std::time::{Duration, Instant};
@@ -150,11 +150,13 @@ impl Limit {
     }
 
     fn postpone_stall(&mut self, now: Instant, call: EndedCall) {
-        if call.ending == Ending::Dropped {
-            // Its work can go on. The calls under the limit alone must not postpone the end forever.
+        let is_late = call.has_timed_out() || call.duration > TOLERANCE * self.target;
+
+        if call.ending == Ending::Dropped || is_late && call.run.started_at > self.started_at {
+            // It shows only that the pool has done the work of one call. If these are rare, the limit has lowered the successes.
             let work = Duration::from_secs_f64(f64::from(TOLERANCE) / self.throughput_before);
             self.stalls_at += work.min(call.duration / (TOLERANCE * self.floor as u32));
-        } else if call.has_timed_out() || call.duration > TOLERANCE * self.target {
+        } else if is_late {
             self.stalls_at = now + DRAIN_TIMEOUTS * self.timeout;
         } else {
             self.stalls_at = now + self.target + half_of(self.timeout);
