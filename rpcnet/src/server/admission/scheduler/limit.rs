@@ -1,19 +1,11 @@
-//! The automatic limit of an overloaded method.
+//! The automatic limit of an overloaded method: its value, its target time and its end.
 //!
-//! 1. A method has no limit until its calls wait in a `line` that has outgrown their timeout, or blocks the runtime.
-//! 2. As many calls then run as return within a target time, but at least the *floor*: about as many as the line has served at once. By
-//!    Little's law, the limit thus rises while calls are faster than the target.
-//! 3. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
-//!    that compute need a tenth of the timeout, because their responses also wait in the runtime.
-//! 4. All limited methods of a server aim at the highest of their needs, because they can share a pool.
-//! 5. If calls are late even at the floor, by more than other methods can cause, rule 3 applies to three times their duration.
-//! 6. The limit ends if its target or its calls take more than half of the timeout.
-//! 7. It ends if no call returns on time for too long, and late ones are rare: handlers can wait for further calls, or for a slow provider.
-//! 8. It ends when no call has reached it for two timeouts.
+//! By Little's law, the calls that return within the target are those that can run at once. The limit thus rises while calls are faster
+//! than the target. Its *floor* is about the number of calls that the line has served at once.
 
 use std::time::{Duration, Instant};
 
-use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
+use super::{EndedCall, Ending, half_of, line::SLOWDOWN_MAX};
 
 #[derive(Debug)]
 pub(super) struct Limit {
@@ -43,21 +35,50 @@ pub(super) struct Limit {
 /// With two calls, one can run while the other is on its way.
 const LIMIT_MIN: usize = 2;
 
-/// The share of the timeout in rule 3. The rest of the timeout is for the queue, and for calls that are slower than the mean.
+/// The highest target, as a share of the timeout. The rest is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
+
+/// The factor by which that share can shorten a target. The result is still above the usual duration, or the limit would fall without end.
+const TARGET_CUT_MAX: u32 = 2;
+
+/// The usual duration is reliable if more calls than this return per timeout. With fewer, it can include a wait.
+const RELIABLE_RETURNS: usize = 32;
 
 /// The target of handlers that compute, as a share of the timeout. It leaves time for the wait of responses in the runtime.
 const COMPUTING_SHARE: f64 = 0.1;
 
+/// Their highest target, as a multiple of the normal one. With a long timeout, the share alone would block the runtime for seconds.
+const COMPUTING_NEEDS_MAX: u32 = 8;
+
 /// The period of the moving average, in target times. With a shorter one, the limit varies so much that the bottleneck is sometimes idle.
 const WINDOW_TARGETS: f64 = 2.0;
 
-/// The number of calls and the factor in rule 5. With a lower factor, the limit would rise only slowly at a provider with room.
+/// A method keeps its throughput unless that has fallen by this factor. Its moving average varies by less.
+const THROUGHPUT_FALL_MIN: f64 = 1.2;
+
+/// The calls at the floor whose median can raise the target. With fewer, some long calls would do that by chance.
 const FLOOR_CALLS: usize = 16;
+
+/// The factor by which that median must exceed the target. Calls at a correct limit take about the target.
+const FLOOR_EXCESS_MIN: f64 = 1.2;
+
+/// The raised target, as a multiple of that median. With a lower one, the limit would rise only slowly at a provider with room.
 const FLOOR_SLOWDOWN: u32 = 3;
 
-/// The timeouts that a line can need to drain, in the rules 7 and 8. Other workers at the same database can start their limits later.
+/// The timeouts that a line can need to drain. Other workers at the same database can start their limits later.
 const DRAIN_TIMEOUTS: u32 = 2;
+
+/// The timeouts after which a limit that no call has reached ends. The next burst of a lasting overload comes sooner.
+const UNUSED_TIMEOUTS: u32 = 2;
+
+/// A call that takes longer than this number of targets is late. The durations at a correct limit spread that far.
+const LATE_TARGETS: u32 = 2;
+
+/// Late and dropped calls keep a limit alive while they end at this share of the earlier throughput, as in a line that drains.
+const DRAIN_THROUGHPUT_SHARE: f64 = 0.5;
+
+/// Such a call postpones the end by at most its duration per place, divided by this. The calls at the floor alone then cannot prevent it.
+const POSTPONEMENT_DIVISOR: u32 = 2;
 
 impl Limit {
     /// `last` is the last call that has passed the line. A new method has no `target` yet.
@@ -65,15 +86,12 @@ impl Limit {
         let timeout = last.timeout;
         let computes = last.ending == Ending::Computed;
 
-        // Half of the target is still above the usual duration. Below that, the limit would fall without end. If only few calls
-        // return per timeout, the usual duration can include a wait, and rule 5 is soon reached.
-        let reliable_target = target.filter(|_| last.returned_meanwhile > RECENT_CALLS as usize);
+        let reliable_target = target.filter(|_| last.returned_meanwhile > RELIABLE_RETURNS);
         let need = target.unwrap_or(timeout).min(timeout.mul_f64(NEED_SHARE_MAX));
-        let need = need.max(reliable_target.unwrap_or_default() / TOLERANCE);
+        let need = need.max(reliable_target.unwrap_or_default() / TARGET_CUT_MAX);
         let throughput = last.returned_meanwhile as f64 / last.seconds();
 
-        // With a long timeout, that share alone would block the runtime for seconds.
-        let computing_target = timeout.mul_f64(COMPUTING_SHARE).clamp(need, SAMPLE_CALLS * need);
+        let computing_target = timeout.mul_f64(COMPUTING_SHARE).clamp(need, COMPUTING_NEEDS_MAX * need);
 
         Self {
             started_at: now,
@@ -104,11 +122,11 @@ impl Limit {
 
     #[inline]
     pub(super) fn is_unused(&self, now: Instant) -> bool {
-        now > self.reached_at + DRAIN_TIMEOUTS * self.timeout
+        now > self.reached_at + UNUSED_TIMEOUTS * self.timeout
     }
 
     pub(super) fn keeps_throughput(&self) -> bool {
-        CLEAR_RATIO * self.throughput > self.throughput_before
+        THROUGHPUT_FALL_MIN * self.throughput > self.throughput_before
     }
 
     /// Adopts the highest target of the server's methods. That target still counts after its own limit has ended.
@@ -150,12 +168,12 @@ impl Limit {
     }
 
     fn postpone_stall(&mut self, now: Instant, call: EndedCall) {
-        let is_late = call.has_timed_out() || call.duration > TOLERANCE * self.target;
+        let is_late = call.has_timed_out() || call.duration > LATE_TARGETS * self.target;
 
         if call.ending == Ending::Dropped || is_late && call.run.started_at > self.started_at {
             // It shows only that the pool has done the work of one call. If these are rare, the limit has lowered the successes.
-            let work = Duration::from_secs_f64(f64::from(TOLERANCE) / self.throughput_before);
-            self.stalls_at += work.min(call.duration / (TOLERANCE * self.floor as u32));
+            let work = Duration::from_secs_f64(1.0 / (DRAIN_THROUGHPUT_SHARE * self.throughput_before));
+            self.stalls_at += work.min(call.duration / (POSTPONEMENT_DIVISOR * self.floor as u32));
         } else if is_late {
             self.stalls_at = now + DRAIN_TIMEOUTS * self.timeout;
         } else {
@@ -173,9 +191,9 @@ impl Limit {
         self.calls_at_floor.clear();
 
         let wait_for_others = if self.is_crowded { self.target } else { Duration::ZERO };
-        if median > wait_for_others + self.target.mul_f64(CLEAR_RATIO) {
+        if median > wait_for_others + self.target.mul_f64(FLOOR_EXCESS_MIN) {
             let need = FLOOR_SLOWDOWN * median;
-            self.target = self.timeout.mul_f64(NEED_SHARE_MAX).clamp(need / TOLERANCE, need);
+            self.target = self.timeout.mul_f64(NEED_SHARE_MAX).clamp(need / TARGET_CUT_MAX, need);
         }
     }
 }

@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    CLEAR_RATIO, Ending, NOISE_TIME, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE,
+    Ending,
     call::{EndedCall, half_of, most_of},
 };
 
@@ -18,7 +18,7 @@ use super::{
 pub(super) struct Line {
     usual: Option<Usual>,
     growth: Growth,
-    /// The share of the recent calls that have passed the others. In a line, it is less than one per sample.
+    /// The share of the recent calls that have passed the others.
     passing_share: f64,
     /// The last call that has returned, if it was at the end of a long line.
     last_in_line: Option<EndedCall>,
@@ -41,7 +41,7 @@ pub(super) struct Line {
 #[derive(Debug, Clone, Copy)]
 struct Usual {
     lowest: f64,
-    /// The average of the means that were at most twice the lowest one, and their number.
+    /// The average of the means that were close to the lowest one, and their number.
     seconds: f64,
     count: u32,
 }
@@ -70,6 +70,24 @@ struct Sample {
     seconds: f64,
 }
 
+/// Calls are late from this multiple of their usual duration. At that duration, a pool is hardly ever idle.
+pub(super) const SLOWDOWN_MAX: f64 = 2.5;
+
+/// The lowest target. Delays up to this time are normal on a busy machine.
+const TARGET_MIN: Duration = Duration::from_millis(10);
+
+/// A mean counts as usual up to this multiple of the lowest one. A higher one includes a wait.
+const USUAL_RATIO_MAX: f64 = 2.0;
+
+/// The means in the usual duration. Consecutive ones have almost the same calls, so the window must be long.
+const USUAL_MEANS: u32 = 1_024;
+
+/// The calls of one sample. With fewer, chance would make steps.
+const SAMPLE_CALLS: u32 = 8;
+
+/// The factor by which samples must differ for a step, or for a line to have shrunk. Smaller differences occur under a steady load.
+const STEP_RATIO: f64 = 1.2;
+
 /// The number of steps that show a line. A sudden slowdown of a provider makes up to two.
 const STEPS_MIN: u32 = 3;
 
@@ -79,8 +97,38 @@ const THROUGHPUT_CHANGE_MAX: f64 = 3.0;
 /// A line has stopped growing if all of its calls were replaced this often without a step.
 const GENERATIONS_PER_STEP_MAX: f64 = 2.0;
 
-/// A call has passed the others if it has waited for less than this share of them. Small calls on shared processors wait for more.
+/// The calls in the moving averages that describe the traffic. One unusual call changes them little.
+const RECENT_CALLS: f64 = 32.0;
+
+/// A late call has passed the others if it has waited for less than this share of them. Small calls on shared processors wait for more.
 const PASSING_WAIT_MAX: f64 = 0.25;
+
+/// The same share for a call that is on time, which is the stronger sign of room.
+const PASSING_WAIT_ON_TIME_MAX: f64 = 0.5;
+
+/// Calls are in order while less than this share of them passes. With several connections, a few short calls pass by chance.
+const PASSING_SHARE_MAX: f64 = 0.125;
+
+/// Calls that start within this time are simultaneous. The network and the runtime spread a burst that far.
+const BURST_TIME: Duration = Duration::from_millis(10);
+
+/// The fewest simultaneous calls of a burst. Fewer meet by chance.
+const BURST_CALLS_MIN: usize = 8;
+
+/// The factor by which a burst lengthens the line at least. At a high rate, many calls are always simultaneous.
+const BURST_GROWTH_MIN: f64 = 1.2;
+
+/// Shorter timeouts count as this one, so that an expired call cannot dominate an average of reciprocals.
+const TIMEOUT_MIN: Duration = Duration::from_millis(10);
+
+/// A call causes no limit if most others have this multiple of its timeout, because their line can still end in time.
+const PATIENCE_RATIO: f64 = 2.0;
+
+/// The timeouts behind a long line that start a limit. Fewer can be single slow calls.
+const TIMEOUTS_MIN: u32 = 8;
+
+/// The fewest computing handlers that block the runtime. Fewer can be a short burst, or have a thread each.
+const COMPUTING_CALLS_MIN: usize = 8;
 
 /// The number of standard deviations by which the number of running calls varies by chance.
 const DEVIATIONS: f64 = 2.0;
@@ -90,7 +138,7 @@ impl Line {
     pub(super) fn target(&self) -> Option<Duration> {
         // The conversion is slow, and fast methods do not need it.
         let seconds = self.usual?.seconds * SLOWDOWN_MAX;
-        Some(if seconds > NOISE_TIME.as_secs_f64() { Duration::from_secs_f64(seconds) } else { NOISE_TIME })
+        Some(if seconds > TARGET_MIN.as_secs_f64() { Duration::from_secs_f64(seconds) } else { TARGET_MIN })
     }
 
     /// Returns whether a line has recently delayed the calls.
@@ -116,16 +164,16 @@ impl Line {
         running: usize,
     ) {
         self.arrivals.take_if(|(until, _)| now > *until);
-        let (_, before) = *self.arrivals.get_or_insert_with(|| (now + NOISE_TIME, running));
-        if running >= before + SAMPLE_CALLS as usize && running as f64 > CLEAR_RATIO * before as f64 {
+        let (_, before) = *self.arrivals.get_or_insert_with(|| (now + BURST_TIME, running));
+        if running >= before + BURST_CALLS_MIN && running as f64 > BURST_GROWTH_MIN * before as f64 {
             self.burst_at = Some(now);
         }
 
-        let timeout = (waited + deadline.saturating_duration_since(now)).max(NOISE_TIME).as_secs_f64();
-        self.urgency += (timeout.recip() - self.urgency) / f64::from(RECENT_CALLS);
+        let timeout = (waited + deadline.saturating_duration_since(now)).max(TIMEOUT_MIN).as_secs_f64();
+        self.urgency += (timeout.recip() - self.urgency) / RECENT_CALLS;
 
         let share = if waited.is_zero() { 0.0 } else { waited.as_secs_f64() / timeout };
-        self.backlog_share += (share - self.backlog_share) / f64::from(RECENT_CALLS);
+        self.backlog_share += (share - self.backlog_share) / RECENT_CALLS;
     }
 
     #[inline]
@@ -133,9 +181,8 @@ impl Line {
         let usual = self.usual.get_or_insert(Usual { lowest: seconds, seconds, count: 0 });
         usual.lowest = usual.lowest.min(seconds);
 
-        // Consecutive means have almost the same calls, so the average needs a much longer window.
-        if seconds <= f64::from(TOLERANCE) * usual.lowest {
-            usual.count = RECENT_CALLS.pow(2).min(usual.count + 1);
+        if seconds <= USUAL_RATIO_MAX * usual.lowest {
+            usual.count = USUAL_MEANS.min(usual.count + 1);
             usual.seconds += (seconds - usual.seconds) / f64::from(usual.count);
         }
     }
@@ -154,9 +201,8 @@ impl Line {
             self.handle_returned(now, call, running)
         };
 
-        // A limit would hold back the calls with more time too, although their line can still end in time.
-        let timeout = (call.run.waited + call.timeout).max(NOISE_TIME).as_secs_f64();
-        let are_most_more_patient = f64::from(TOLERANCE) * timeout * self.urgency < 1.0;
+        let timeout = (call.run.waited + call.timeout).max(TIMEOUT_MIN).as_secs_f64();
+        let are_most_more_patient = PATIENCE_RATIO * timeout * self.urgency < 1.0;
         if !needs_limit || are_most_more_patient {
             return None;
         }
@@ -169,7 +215,7 @@ impl Line {
 
     #[inline]
     fn is_in_order(&self) -> bool {
-        self.passing_share * f64::from(SAMPLE_CALLS) < 1.0
+        self.passing_share < PASSING_SHARE_MAX
     }
 
     /// Returns whether a burst has arrived with this call or since. If no call has returned meanwhile, more than a burst is ahead of it.
@@ -186,18 +232,17 @@ impl Line {
         }
 
         self.timeouts += 1;
-        self.timeouts >= SAMPLE_CALLS
+        self.timeouts >= TIMEOUTS_MIN
     }
 
     #[inline]
     fn handle_returned(&mut self, now: Instant, call: EndedCall, running: usize) -> bool {
         let target = self.target().unwrap_or_default();
 
-        // A call that is on time has also passed if it ends before half of the others.
         let waited_share = call.returned_meanwhile as f64 / f64::from(call.run.concurrency);
-        let tolerance = if call.duration <= target { TOLERANCE } else { 1 };
-        let has_passed = waited_share < PASSING_WAIT_MAX * f64::from(tolerance);
-        self.passing_share += (f64::from(has_passed) - self.passing_share) / f64::from(RECENT_CALLS);
+        let wait_max = if call.duration <= target { PASSING_WAIT_ON_TIME_MAX } else { PASSING_WAIT_MAX };
+        let has_passed = waited_share < wait_max;
+        self.passing_share += (f64::from(has_passed) - self.passing_share) / RECENT_CALLS;
 
         let sample = self.growth.add(call);
         let has_waited_here =
@@ -215,7 +260,7 @@ impl Line {
 
         // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.
         let blocks_runtime =
-            call.ending == Ending::Computed && call.duration > target && running >= SAMPLE_CALLS as usize;
+            call.ending == Ending::Computed && call.duration > target && running >= COMPUTING_CALLS_MIN;
         let needs_limit =
             steps > 0 && blocks_runtime || is_line && self.has_outgrown_timeout(call, running, steps);
 
@@ -274,9 +319,9 @@ impl Growth {
         let more = sample.concurrency / self.at_last_step.concurrency;
         let slower = sample.seconds / self.at_last_step.seconds;
 
-        if more * CLEAR_RATIO < 1.0 || more.max(slower) > THROUGHPUT_CHANGE_MAX * more.min(slower) {
+        if more * STEP_RATIO < 1.0 || more.max(slower) > THROUGHPUT_CHANGE_MAX * more.min(slower) {
             *self = Self { at_last_step: sample, ..Self::default() };
-        } else if more.min(slower) >= CLEAR_RATIO {
+        } else if more.min(slower) >= STEP_RATIO {
             *self = Self { at_last_step: sample, steps: self.steps + 1, ..Self::default() };
         }
         Some(sample)

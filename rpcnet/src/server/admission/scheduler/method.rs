@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    Ending, Gate, RECENT_CALLS, Refusal, Run, SAMPLE_CALLS, TOLERANCE,
+    Ending, Gate, Refusal, Run,
     call::{EndedCall, most_of},
     limit::Limit,
     line::Line,
@@ -42,6 +42,15 @@ pub(crate) struct Counts {
     pub(crate) wait_time: Duration,
 }
 
+/// The calls in the moving average of the duration. With fewer, one long call would make waiting calls expire early.
+const MEAN_CALLS: u32 = 32;
+
+/// The calls after which that average counts. The first ones to end are the shortest.
+const MEAN_CALLS_MIN: u32 = 8;
+
+/// The longest expected duration under a limit, in targets. A higher mean is from a line that is draining.
+const CALL_TIME_TARGETS_MAX: u32 = 2;
+
 impl Method {
     pub(super) fn new(gate: Gate) -> Self {
         Self {
@@ -66,7 +75,7 @@ impl Method {
         let mean = Duration::from_secs_f64(self.mean_seconds);
         let Some(limit) = &self.limit else { return mean };
 
-        let longest = TOLERANCE * limit.target;
+        let longest = CALL_TIME_TARGETS_MAX * limit.target;
         if limit.computes { longest } else { mean.clamp(limit.target, longest) }
     }
 
@@ -81,7 +90,7 @@ impl Method {
     /// Returns whether enough calls have ended to rely on their mean duration.
     #[inline]
     pub(super) fn has_call_time(&self) -> bool {
-        self.measured_calls >= SAMPLE_CALLS
+        self.measured_calls >= MEAN_CALLS_MIN
     }
 
     /// Returns when the limit ends, unless a call returns before.
@@ -126,7 +135,7 @@ impl Method {
             None => has_returned && run.has_place || self.gate != Gate::Automatic,
         };
         if is_typical {
-            self.measured_calls = RECENT_CALLS.min(self.measured_calls + 1);
+            self.measured_calls = MEAN_CALLS.min(self.measured_calls + 1);
 
             let error = duration.as_secs_f64() - self.mean_seconds;
             self.mean_seconds += error / f64::from(self.measured_calls);

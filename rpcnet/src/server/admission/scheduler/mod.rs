@@ -87,24 +87,6 @@ struct Slots {
 /// The number of handlers without a caller that a hanging method has at least.
 const ABANDONED_MIN: usize = 64;
 
-/// The number of calls in a moving average.
-const RECENT_CALLS: u32 = 32;
-
-/// The fewest calls that show anything beyond chance.
-const SAMPLE_CALLS: u32 = 8;
-
-/// The ratio from which one mean is clearly higher than another.
-const CLEAR_RATIO: f64 = 1.2;
-
-/// The factor by which a value can differ from its estimate without any change of the load.
-const TOLERANCE: u32 = 2;
-
-/// Calls are late from this multiple of their usual duration. At that duration, a pool is hardly ever idle.
-const SLOWDOWN_MAX: f64 = 2.5;
-
-/// Delays up to this time are normal on a busy machine.
-const NOISE_TIME: Duration = Duration::from_millis(10);
-
 impl Scheduler {
     pub(super) fn new(ceilings: Ceilings) -> Self {
         Self {

@@ -16,7 +16,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of};
+use super::half_of;
 
 #[derive(Debug)]
 pub(super) struct Overload {
@@ -72,15 +72,59 @@ enum Phase {
     Paused { len_max: usize },
 }
 
-/// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, and events exceed their
-/// rate if they are this far ahead of it.
-const PERIOD_SHARE: f64 = 0.1;
+/// The losses count for calls with up to this multiple of their timeout. A call with more time can still be served.
+const TIMEOUT_RATIO_MAX: u32 = 2;
 
-/// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
-const CALL_TIMES_MIN: u32 = 32;
+/// An overload ends after this share of the timeout without a loss. Random arrivals leave shorter gaps.
+const CALM_SHARE: f64 = 0.1;
+
+/// The call times that this calm has at least, because long calls are lost only now and then.
+const CALM_CALL_TIMES: u32 = 32;
+
+/// The call times between two pauses at least. Each pause makes some calls slow.
+const SHEDDING_CALL_TIMES: u32 = 32;
+
+/// With fewer call times per timeout, a trial costs a batch job at slots as many calls as it loses in several timeouts.
+const CHEAP_TRIAL_CALL_TIMES: u32 = 32;
+
+/// The timeouts before the first trial if timeouts have started the limit, as they do for a batch job at a slow database.
+const BACKOFF_AFTER_TIMEOUTS: u32 = 4;
+
+/// The timeouts for which an overload outlasts a failed trial. The calls of the job are new then, so its next loss takes one.
+const TIMEOUTS_AFTER_TRIAL: u32 = 2;
+
+/// The longest short wait under an automatic limit, as a share of the timeout. A longer one would hide a batch job.
+const SHORT_WAIT_SHARE: f64 = 0.1;
+
+/// The shortest one. Delays up to this time are normal on a busy machine.
+const SHORT_WAIT_MIN: Duration = Duration::from_millis(10);
 
 /// The short waits, and thus the early rejections, that one lost call can have with its retries.
 const SHORT_WAITS_MAX: u32 = 4;
+
+/// The early rejections per started call that the short wait causes by chance, even without an overload.
+const CHANCE_REJECTIONS: f64 = 0.25;
+
+/// A call is new until it has waited for this share of the timeout. Older ones are a backlog, which is rejected faster than it was made.
+const NEW_CALL_SHARE: f64 = 0.1;
+
+/// The lowest factor by which early rejections must multiply the losses to show a batch job. The load itself varies by less.
+const MULTIPLICATION_MIN: f64 = 2.0;
+
+/// A pause ends when the queue exceeds this multiple of its length, plus [`PAUSE_CALLS`]. That of a batch job stays shorter.
+const PAUSE_GROWTH: usize = 2;
+
+/// The calls by which a short queue varies by chance.
+const PAUSE_CALLS: usize = 8;
+
+/// A flow is compared with at least this share of all starts. Smaller flows vary too much, because their callers send more or fewer calls.
+const FLOW_SHARE_MIN: f64 = 0.5;
+
+/// Events exceed their rate if they are ahead of it by this share of the timeout, plus [`RATE_SLACK_EVENTS`]. Arrivals even out in that time.
+const RATE_SLACK_SHARE: f64 = 0.1;
+
+/// The events by which a low rate varies by chance.
+const RATE_SLACK_EVENTS: f64 = 8.0;
 
 /// The most timeouts between two trials. A real overload can follow a batch job without a gap, and its calls are slow until the next trial.
 const BACKOFF_MAX: u32 = 8;
@@ -95,9 +139,8 @@ const SHEDDING_MAX: u32 = 32;
 impl Overload {
     pub(super) fn new(now: Instant, timeout: Duration, call_time: Duration, cause: Cause) -> Self {
         let backoff = match cause {
-            // With few call times per timeout, a trial costs a batch job as many calls as it loses in several timeouts.
-            Cause::Slots if call_time * CALL_TIMES_MIN > timeout => BACKOFF_MAX,
-            Cause::Timeouts => BACKOFF_MAX / 2,
+            Cause::Slots if call_time * CHEAP_TRIAL_CALL_TIMES > timeout => BACKOFF_MAX,
+            Cause::Timeouts => BACKOFF_AFTER_TIMEOUTS,
             Cause::Slots | Cause::Growth => 1,
         };
 
@@ -113,9 +156,9 @@ impl Overload {
         }
     }
 
-    /// Returns whether the losses show anything about calls with this timeout. A call with twice the time can still be served.
+    /// Returns whether the losses show anything about calls with this timeout.
     pub(super) fn applies_to(&self, timeout: Duration) -> bool {
-        timeout / TOLERANCE <= self.timeout
+        timeout / TIMEOUT_RATIO_MAX <= self.timeout
     }
 
     fn is_lasting(&self) -> bool {
@@ -129,15 +172,14 @@ impl Overload {
 
     /// Returns the wait after which a call is rejected early.
     ///
-    /// Slots would be idle with less than a call time. Under an automatic limit, the line in the handlers prevents that, and a wait for
-    /// much of the timeout would hide a batch job.
+    /// Slots would be idle with less than a call time. Under an automatic limit, the line in the handlers prevents that.
     pub(super) fn short_wait(&self, call_time: Duration) -> Duration {
         let wait = if self.cause == Cause::Slots {
             call_time
         } else {
-            call_time.min(self.timeout.mul_f64(PERIOD_SHARE))
+            call_time.min(self.timeout.mul_f64(SHORT_WAIT_SHARE))
         };
-        wait.max(NOISE_TIME)
+        wait.max(SHORT_WAIT_MIN)
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
@@ -155,14 +197,12 @@ impl Overload {
         flow.iter_mut().for_each(|flow| flow.count = flow.count.saturating_add(1));
 
         if !self.is_lasting() {
-            // A short wait loses about one of these calls per sample by chance.
-            self.rejections.expected += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
+            self.rejections.expected += CHANCE_REJECTIONS;
             self.starts.expected += 1.0;
             return false;
         }
 
-        // Flows with a small part of the starts vary too much, because their callers send more or fewer calls.
-        let expected_min = self.starts.expected / f64::from(TOLERANCE);
+        let expected_min = self.starts.expected * FLOW_SHARE_MIN;
         let flow_rate = flow.and_then(|flow| flow.rate(now, self.timeout, expected_min));
 
         // The calls of one call time can start together, as those of a batcher do.
@@ -192,18 +232,17 @@ impl Overload {
         self.extend(now, call_time);
     }
 
-    /// A backlog is rejected faster than it was made, so only new calls count towards the rate.
+    /// Records an early rejection, and ends the trial if those of new calls show a batch job.
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
         let retries_time = self.short_wait(call_time) * SHORT_WAITS_MAX;
-        let is_new = waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time);
+        let is_new = waited < self.timeout.mul_f64(NEW_CALL_SHARE).max(retries_time);
 
         // The first worker that sheds also gets the excess of the others. A batch job multiplies its losses by the ratio of the long and
         // the short wait, so the square root of that ratio separates the two.
-        let per_loss = self.timeout.div_duration_f64(retries_time).sqrt().max(f64::from(TOLERANCE));
+        let per_loss = self.timeout.div_duration_f64(retries_time).sqrt().max(MULTIPLICATION_MIN);
 
         if is_new && self.rejections.add(now, self.timeout, per_loss / f64::from(SHORT_WAITS_MAX)) > 0.0 {
-            // The calls of the job are new now, so its next loss takes a timeout.
-            let ends_at = now + TOLERANCE * self.timeout;
+            let ends_at = now + TIMEOUTS_AFTER_TRIAL * self.timeout;
             let backoff = BACKOFF_MAX.min(2 * self.backoff);
             *self = Self { backoff, ends_at, ..Self::new(now, self.timeout, call_time, self.cause) };
         }
@@ -214,7 +253,7 @@ impl Overload {
     pub(super) fn review(&mut self, now: Instant, len: usize, call_time: Duration) {
         match self.phase {
             Phase::Shedding { until } if now >= until => {
-                self.phase = Phase::Paused { len_max: TOLERANCE as usize * len + SAMPLE_CALLS as usize };
+                self.phase = Phase::Paused { len_max: PAUSE_GROWTH * len + PAUSE_CALLS };
 
                 // The queue of a slight overload needs time to grow.
                 self.ends_at = self.ends_at.max(now + self.timeout);
@@ -229,11 +268,11 @@ impl Overload {
     }
 
     fn shed(&mut self, now: Instant, call_time: Duration) {
-        self.phase = Phase::Shedding { until: now + self.timeout.max(call_time * CALL_TIMES_MIN) };
+        self.phase = Phase::Shedding { until: now + self.timeout.max(call_time * SHEDDING_CALL_TIMES) };
     }
 
     fn extend(&mut self, now: Instant, call_time: Duration) {
-        let calm = self.timeout.mul_f64(PERIOD_SHARE).max(call_time * CALL_TIMES_MIN);
+        let calm = self.timeout.mul_f64(CALM_SHARE).max(call_time * CALM_CALL_TIMES);
 
         // A batch job that starts its calls at once loses them in waves, about one timeout apart.
         self.ends_at = if self.is_lasting() {
@@ -273,6 +312,6 @@ impl Rate {
         self.excess = (self.excess - timeouts * factor * self.expected).max(0.0) + 1.0;
         self.last_at = now;
 
-        self.excess - PERIOD_SHARE * self.expected - f64::from(SAMPLE_CALLS)
+        self.excess - RATE_SLACK_SHARE * self.expected - RATE_SLACK_EVENTS
     }
 }

@@ -21,7 +21,7 @@ use std::{
 };
 
 use super::{
-    Call, Gate, Refusal, SAMPLE_CALLS, TOLERANCE, Ticket, half_of,
+    Call, Gate, Refusal, Ticket, half_of,
     overload::{Cause, Overload, Starts},
 };
 use crate::base::Priority;
@@ -88,6 +88,15 @@ const IDLE_FLOWS_MAX: usize = 1_024;
 
 /// This part of the timeout is kept for the way back of a rejection.
 const RETURN_DIVISOR: u32 = 100;
+
+/// A flow starts its newest call first from this multiple of the calls that fit. A batch job that is slightly too long stays below it.
+const FLOOD_RATIO: f64 = 2.0;
+
+/// The shortest margin, in mean deviations of the duration. It covers most calls that are slower than the mean.
+const MARGIN_DEVIATIONS: u32 = 2;
+
+/// The fewest calls in the share of losses, so that one loss in a short queue does not cause the whole margin.
+const LOSS_SHARE_CALLS_MIN: usize = 8;
 
 impl Queue {
     pub(super) fn new(gate: Gate) -> Self {
@@ -243,8 +252,7 @@ impl Queue {
         // Without further arrivals, oldest first serves more calls: the newest ones can still start when the others have expired.
         let has_arrivals = now.saturating_duration_since(newest.arrived_at) < pace.call_time;
         self.is_shed(newest)
-            || has_arrivals
-                && self.backlog_ratio(now, id, pace).is_some_and(|ratio| ratio >= f64::from(TOLERANCE))
+            || has_arrivals && self.backlog_ratio(now, id, pace).is_some_and(|ratio| ratio >= FLOOD_RATIO)
     }
 
     /// Estimates the number of calls that would start before a new one of this flow, if the flows take turns.
@@ -290,11 +298,11 @@ impl Queue {
         let wait_max = waiter.timeout().unwrap_or_default().saturating_sub(pace.call_time);
         let margin_max = half_of(wait_max).min(pace.call_time);
 
-        half_of(wait_max).mul_f64(self.loss_share).max(TOLERANCE * pace.deviation).min(margin_max)
+        half_of(wait_max).mul_f64(self.loss_share).max(MARGIN_DEVIATIONS * pace.deviation).min(margin_max)
     }
 
     fn update_loss_share(&mut self, is_lost: bool) {
-        let calls = self.len().max(SAMPLE_CALLS as usize) as f64;
+        let calls = self.len().max(LOSS_SHARE_CALLS_MIN) as f64;
         self.loss_share += (f64::from(is_lost) - self.loss_share) / calls;
     }
 

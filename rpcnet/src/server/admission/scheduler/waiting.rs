@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Ceilings, Gate, Refusal, Run, Scheduler, TOLERANCE, Ticket};
+use super::{Call, Ceilings, Gate, Refusal, Run, Scheduler, Ticket};
+
+/// The factor by which an expected wait can be too long. A call that has a chance must not be refused for an estimate.
+const WAIT_ERROR_MAX: u32 = 2;
 
 impl Scheduler {
     /// Adds a call that has not started at once. [`poll_output`](Self::poll_output) returns its ticket with the decision.
@@ -102,8 +105,8 @@ impl Scheduler {
             return false;
         }
 
-        // Calls that will expire anyway must not fill the connection, which other methods need too. The wait is only an estimate.
-        let wait_min = self.expected_wait(index, method.queue.len()) / TOLERANCE;
+        // Calls that will expire anyway must not fill the connection, which other methods need too.
+        let wait_min = self.expected_wait(index, method.queue.len()) / WAIT_ERROR_MAX;
         let will_expire =
             method.has_call_time() && call.deadline.is_some_and(|deadline| deadline < now + wait_min);
         will_expire || !self.ceilings.is_queue_elastic
