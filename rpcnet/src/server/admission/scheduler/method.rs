@@ -164,7 +164,7 @@ impl Method {
             self.limit.take_if(|limit| mean.is_some_and(|mean| limit.is_useless(mean)));
         } else if let Some(last) = self.line.handle_ended(now, call, self.places) {
             self.limit = Some(Limit::new(now, last, self.line.target()));
-            self.queue.cause = if call.has_timed_out() { Cause::Timeouts } else { Cause::Growth };
+            self.queue.set_cause(if call.has_timed_out() { Cause::Timeouts } else { Cause::Growth });
             self.mean_seconds = 0.0;
             self.measured_calls = 0;
         }
