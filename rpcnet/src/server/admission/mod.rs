@@ -187,11 +187,13 @@ impl Admission {
 
         let decision = loop {
             let mut waiter = self.enqueue(method, call, (context.connection_number(), context.head().method));
+            let ticket = waiter.ticket;
+
             let decision = tokio::select! {
                 biased;
                 status = self.too_late_in_drain(method, context) => return Err(status),
                 decision = waiter.decided(rejection_time) => decision,
-                never = self.reclaim_slots(method, call) => match never {},
+                never = self.reclaim_slot(method, ticket, call) => match never {},
             };
 
             match (decision, call.wait_max) {

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
         Arc, Weak,
@@ -15,14 +16,11 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 use parking_lot::Mutex;
-use tokio::{
-    task::yield_now,
-    time::{sleep, sleep_until},
-};
+use tokio::time::{sleep, sleep_until};
 
 use super::{
     Admission, RunPermit, now,
-    scheduler::{Call, Ending, half_of},
+    scheduler::{Call, Ending, Ticket, half_of},
 };
 use crate::{
     base::{Executed, Priority, Reason, Status},
@@ -33,10 +31,6 @@ use crate::{
 
 /// The pause of a reader after which its stream can lose its slot. It is half of the default timeout, so that a waiting call still runs.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-
-/// The most streams that one waiting call ends per [`PAUSE_MAX`]. Callers take turns, so the first freed slot can go to a queued call of
-/// the caller that has just lost it.
-const STREAMS_PER_PAUSE_MAX: usize = 2;
 
 /// The streams that hold slots, by the index of the slots and their own number.
 #[derive(Debug, Default)]
@@ -96,8 +90,8 @@ impl RunPermit {
 }
 
 impl Admission {
-    /// Ends paused streams of other callers, from when a call has waited for their slots for half of its time.
-    pub(super) async fn reclaim_slots(&self, method: usize, call: Call) -> Infallible {
+    /// Ends a paused stream of another caller and takes its slot, from when a call has waited for half of its time.
+    pub(super) async fn reclaim_slot(&self, method: usize, ticket: Ticket, call: Call) -> Infallible {
         let Some(slots) = self.method(method).gate.slots() else {
             return std::future::pending().await;
         };
@@ -106,20 +100,23 @@ impl Admission {
         sleep(patience.saturating_sub(call.waited)).await;
 
         loop {
-            for _ in 0..STREAMS_PER_PAUSE_MAX {
-                self.end_paused_stream(method, slots, &call).await;
+            if let Some(permit) = self.end_paused_stream(method, slots, &call).await {
+                self.lock().scheduler.handle_reclaimed(now(), method, ticket);
+
+                // This also passes the decision on.
+                drop(permit);
             }
             sleep(PAUSE_MAX).await;
         }
     }
 
-    /// Ends the stream with the longest pause once that is too long, and waits until its slot is free.
-    async fn end_paused_stream(&self, method: usize, slots: usize, call: &Call) {
-        let mut source = loop {
+    /// Ends the stream with the longest pause once that is too long, and returns the permit that holds its slot.
+    async fn end_paused_stream(&self, method: usize, slots: usize, call: &Call) -> Option<RunPermit> {
+        let Source { items, mut permit, .. } = loop {
             let has_place = self.lock().scheduler.has_place(method);
             let paused = if has_place { None } else { self.slot_streams.longest_paused(slots, call) };
 
-            let Some((paused_at, source)) = paused else { return };
+            let (paused_at, source) = paused?;
             sleep_until((paused_at + PAUSE_MAX).into()).await;
 
             let take = |source: SharedSource| {
@@ -131,13 +128,15 @@ impl Admission {
         };
 
         // As a call time, its pause would make this call seem too late to start.
-        source.permit.ending = Ending::Unused;
+        permit.ending = Ending::Unused;
 
-        // Its destructors are code of the user, which must neither delay nor fail this call.
-        _ = tokio::spawn(async move { drop(source) }).await;
-
-        // Lets `admit` see its decision. If the call has got the slot, that drops this future before it ends a further stream.
-        yield_now().await;
+        // Its destructors are code of the user, which must neither delay nor fail this call. If this call ends first, the slot stays
+        // taken until they have run.
+        let destructors = tokio::spawn(async move {
+            _ = catch_unwind(AssertUnwindSafe(|| drop(items)));
+            permit
+        });
+        destructors.await.ok()
     }
 }
 

@@ -352,7 +352,7 @@ async fn a_call_gets_a_slot_although_the_caller_of_the_unread_streams_has_queued
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_ends_few_unread_streams_if_their_slots_go_to_other_calls() {
+async fn a_call_ends_one_unread_stream_and_gets_its_slot_although_other_calls_are_ahead() {
     let media =
         MediaFixture::start(|server| server.slots("exports", 6, ["Media/export", "Media/render"])).await;
     let mut exports = Vec::new();
@@ -367,13 +367,13 @@ async fn a_call_ends_few_unread_streams_if_their_slots_go_to_other_calls() {
     }
 
     let other = media.other_client().with(CallOptions::new().timeout(8 * SECOND));
-    other.render("refused".into()).await.unwrap_err();
+    other.render("passes".into()).await.unwrap();
 
     let mut ended = 0;
     for export in &mut exports {
         ended += usize::from(read_export(export).await.is_some());
     }
-    assert_eq!(ended, 2);
+    assert_eq!(ended, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Ceilings, Gate, Refusal, Run, Scheduler, Ticket};
+use super::{Call, Ceilings, Gate, Refusal, Run, Scheduler, Ticket, queue::Waiter};
 
 /// The factor by which an expected wait can be too long. A call that has a chance must not be refused for an estimate.
 const WAIT_ERROR_MAX: u32 = 2;
@@ -45,6 +45,16 @@ impl Scheduler {
     /// Removes a waiting call whose client has given up.
     pub(crate) fn handle_cancelled(&mut self, now: Instant, method: usize, ticket: Ticket) {
         if self.methods[method].queue.remove(ticket).is_some() {
+            self.handle_dequeued(now, method);
+        }
+    }
+
+    /// Starts a waiting call out of turn, in the slot of a stream that it has ended. The slot counts twice until that stream is released.
+    pub(crate) fn handle_reclaimed(&mut self, now: Instant, method: usize, ticket: Ticket) {
+        if self.can_run(method)
+            && let Some(waiter) = self.methods[method].queue.remove(ticket)
+        {
+            self.start(now, method, ticket, &waiter);
             self.handle_dequeued(now, method);
         }
     }
@@ -153,20 +163,23 @@ impl Scheduler {
         let method = &mut self.methods[index];
         let Some((ticket, result)) = method.queue.pop(now, method.pace()) else { return false };
         match result {
-            Ok(waiter) => {
-                method.served_at = Some(now);
-                method.counts.waits += 1;
-                method.counts.wait_time += now.saturating_duration_since(waiter.arrived_at);
-
-                let run = Run::new(now, index, method.gate, waiter.call.deadline, waiter.call.waited);
-                let run = self.handle_started(run);
-                self.outputs.push_back((ticket, Ok(run)));
-            }
+            Ok(waiter) => self.start(now, index, ticket, &waiter),
             Err(refusal) => self.refuse(index, ticket, refusal),
         }
 
         self.handle_dequeued(now, index);
         true
+    }
+
+    fn start(&mut self, now: Instant, index: usize, ticket: Ticket, waiter: &Waiter) {
+        let method = &mut self.methods[index];
+        method.served_at = Some(now);
+        method.counts.waits += 1;
+        method.counts.wait_time += now.saturating_duration_since(waiter.arrived_at);
+
+        let run = Run::new(now, index, method.gate, waiter.call.deadline, waiter.call.waited);
+        let run = self.handle_started(run);
+        self.outputs.push_back((ticket, Ok(run)));
     }
 
     fn refuse_due(&mut self, now: Instant, index: usize) {
