@@ -59,7 +59,7 @@ impl Flows {
         self.remove_idle();
 
         let id @ (precedence, _) = flow_id(&waiter.call);
-        let is_outranked = self.order.values().next().is_some_and(|(first, _)| *first > precedence);
+        let is_outranked = self.is_outranked(&waiter.call);
 
         let flow = self.all.entry(id).or_default();
         flow.calls.insert((waiter.waits_since(), ticket));
@@ -108,6 +108,11 @@ impl Flows {
             self.order.insert(*rank, id);
         }
         flow.since_loss.as_mut()
+    }
+
+    /// Returns whether a call gets no turn, because one of a higher precedence waits.
+    pub(super) fn is_outranked(&self, call: &Call) -> bool {
+        self.order.values().next().is_some_and(|(first, _)| *first > flow_id(call).0)
     }
 
     /// Returns the number of flows with waiting calls.

@@ -195,6 +195,9 @@ impl Queue {
 
     /// Estimates the number of calls that would start before a new one of this flow.
     fn turns_ahead(&self, call: &Call) -> usize {
+        if self.flows.is_outranked(call) {
+            return self.len();
+        }
         self.len().min((self.flow_len(call) + 1) * self.flows.waiting_count())
     }
 

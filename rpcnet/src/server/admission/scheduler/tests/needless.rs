@@ -184,6 +184,18 @@ fn a_flow_that_has_lost_a_call_keeps_its_order_and_its_whole_wait_if_it_fits_the
 }
 
 #[test]
+fn a_call_takes_turns_with_another_caller_but_waits_for_all_calls_of_a_higher_priority() {
+    let calls_ahead = [Priority::Normal, Priority::High].map(|priority| {
+        let (mut queue, now) = (Queue::new(Gate::Automatic), Instant::now());
+        (0..50)
+            .for_each(|ticket| queue.push(now, ticket, Call { caller: 1, ..call(now, priority) }, CALL_TIME));
+
+        queue.calls_ahead(now, &call(now, Priority::Normal), CALL_TIME)
+    });
+    assert_eq!(calls_ahead, [Some(1), Some(50)]);
+}
+
+#[test]
 fn waiting_calls_of_a_lower_priority_do_not_make_a_flow_too_long() {
     let (mut queue, now) = queue_after_loss();
     (100..400).for_each(|ticket| queue.push(now, ticket, call(now, Priority::Low), CALL_TIME));
