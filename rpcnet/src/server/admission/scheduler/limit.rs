@@ -27,7 +27,7 @@ pub(super) struct Limit {
     throughput_before: f64,
     /// The durations of calls that have run at the floor while others waited.
     calls_at_floor: Vec<Duration>,
-    /// When the limit ends, unless a call returns before.
+    /// When the limit ends, unless a call postpones that.
     pub(super) stalls_at: Instant,
     reached_at: Instant,
 }
@@ -35,13 +35,13 @@ pub(super) struct Limit {
 /// With two calls, one can run while the other is on its way.
 const LIMIT_MIN: usize = 2;
 
-/// The highest target, as a share of the timeout. The rest is for the queue, and for calls that are slower than the mean.
+/// The share of the timeout to which a target is cut. The rest is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
 
 /// The factor by which that share can shorten a target. The result is still above the usual duration, or the limit would fall without end.
 const TARGET_CUT_MAX: u32 = 2;
 
-/// The usual duration is reliable if more calls than this return per timeout. With fewer, it can include a wait.
+/// The usual duration is reliable if more calls than this have returned while one passed the line. With fewer, it can include a wait.
 const RELIABLE_RETURNS: usize = 32;
 
 /// The target of handlers that compute, as a share of the timeout. It leaves time for the wait of responses in the runtime.
@@ -71,10 +71,10 @@ const DRAIN_TIMEOUTS: u32 = 2;
 /// The timeouts after which a limit that no call has reached ends. The next burst of a lasting overload comes sooner.
 const UNUSED_TIMEOUTS: u32 = 2;
 
-/// A call that takes longer than this number of targets is late. The durations at a correct limit spread that far.
-const LATE_TARGETS: u32 = 2;
+/// A call that takes longer than this number of targets is overdue. The durations at a correct limit spread that far.
+const OVERDUE_TARGETS: u32 = 2;
 
-/// Late and dropped calls keep a limit alive while they end at this share of the earlier throughput, as in a line that drains.
+/// Overdue and dropped calls keep a limit alive while they end at this share of the earlier throughput, as in a line that drains.
 const DRAIN_THROUGHPUT_SHARE: f64 = 0.5;
 
 /// Such a call postpones the end by at most its duration per place, divided by this. The calls at the floor alone then cannot prevent it.
@@ -168,13 +168,13 @@ impl Limit {
     }
 
     fn postpone_stall(&mut self, now: Instant, call: EndedCall) {
-        let is_late = call.has_timed_out() || call.duration > LATE_TARGETS * self.target;
+        let is_overdue = call.has_timed_out() || call.duration > OVERDUE_TARGETS * self.target;
 
-        if call.ending == Ending::Dropped || is_late && call.run.started_at > self.started_at {
+        if call.ending == Ending::Dropped || is_overdue && call.run.started_at > self.started_at {
             // It shows only that the pool has done the work of one call. If these are rare, the limit has lowered the successes.
             let work = Duration::from_secs_f64(1.0 / (DRAIN_THROUGHPUT_SHARE * self.throughput_before));
             self.stalls_at += work.min(call.duration / (POSTPONEMENT_DIVISOR * self.floor as u32));
-        } else if is_late {
+        } else if is_overdue {
             self.stalls_at = now + DRAIN_TIMEOUTS * self.timeout;
         } else {
             self.stalls_at = now + self.target + half_of(self.timeout);

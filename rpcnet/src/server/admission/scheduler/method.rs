@@ -93,7 +93,7 @@ impl Method {
         self.measured_calls >= MEAN_CALLS_MIN
     }
 
-    /// Returns when the limit ends, unless a call returns before.
+    /// Returns when the limit ends, unless a call postpones that.
     pub(super) fn stalls_at(&self) -> Option<Instant> {
         self.limit.as_ref().filter(|limit| self.places >= limit.value()).map(|limit| limit.stalls_at)
     }

@@ -2,33 +2,36 @@
 //!
 //! **Starts**
 //!
-//! 1. A call starts at once if the server is below `concurrent_calls_max`, and its method has a free slot or is below its automatic limit.
+//! 1. A call starts at once if the server is below `concurrent_calls_max`, and its method has a free slot or is below its automatic limit,
+//!    which ignores calls without a deadline.
 //! 2. A method *hangs*, and refuses new calls, while it runs half of the permitted calls and 64 of them have lost their caller.
-//! 3. A call whose client can try another server goes back with its expected wait, instead of waiting in a queue or a line (`waiting`).
+//! 3. A call that asks not to wait goes back to its client with its expected wait, instead of entering a queue or a line (`waiting`).
 //!
 //! **The automatic limit**
 //!
 //! 4. Handlers have a `line` if their calls get slower and more numerous together, return in order, and do not wait for nested calls.
 //! 5. A method gets a `limit` when its line blocks the runtime, or outgrows the timeout of most calls without a burst as the cause.
 //! 6. As many calls then run as return within a target time, but at least as many as the line has served at once.
-//! 7. The target is 2.5 times the usual duration, within bounds that the timeout sets; it rises to that of other limited methods, which can
-//!    share a pool, and if calls are late even at the lowest limit.
-//! 8. The limit ends if its target or its calls take more than half of the timeout, if its successes stay far below those before it, or
-//!    when no call has reached it for two timeouts.
+//! 7. The target is 2.5 times the usual duration, or more for handlers that compute, within bounds that the timeout sets; it rises to that
+//!    of other limited methods, which can share a pool, and if calls are late even at the lowest limit.
+//! 8. The limit ends if its target or its calls take more than half of the timeout, if no call returns in time for too long while the
+//!    others end at less than half of the earlier rate, or when no call has reached it for two timeouts.
 //!
 //! **The `queue`**
 //!
 //! 9. Free capacity goes to the highest priority, in which methods and then callers take turns, with continued streams and the oldest
 //!    calls first; a slot goes to the method that holds the fewest, or to the call that has ended its unread stream.
-//! 10. A call waits while it can still finish, and in a full queue it displaces one of a lower priority or of a busier caller.
+//! 10. A call waits while it can still finish, at slots also beyond the default `queued_calls_max`, and in a full queue it displaces one of
+//!     a lower priority or of a busier caller.
 //! 11. A caller that has lost a call and is still behind needs a margin for each start, and gets newest first if it is far behind.
-//! 12. Under an automatic limit, a rejection waits until just before the deadline, unless it is an early one that helps other calls.
+//! 12. Under the limit of handlers that do not compute, the rejection of an expired call waits until just before its deadline, as do early
+//!     rejections until some calls have returned.
 //!
 //! **A lasting `overload`**
 //!
 //! 13. When calls have expired for a timeout, or for up to eight if a batch job is likely, their callers get newest first and early
 //!     rejections.
-//! 14. Losses count only for calls with a similar timeout, and those of the calls that get turns take precedence.
+//! 14. Losses count for calls with up to twice their timeout, and those of the calls that get turns take precedence.
 //! 15. Early rejections end when they multiply the calls, the queue does not grow in a pause, the starts of the method or of its main
 //!     caller rise, or no call is lost any more, and after 32 timeouts in any case.
 
