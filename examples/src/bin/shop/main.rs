@@ -46,7 +46,7 @@ async fn main() -> rpcnet::Result<()> {
 
     // A worker that joined later would take over some users, with an empty cache.
     timeout(START_TIME, wait_for_workers(&web, workers.len())).await?;
-    show_suggestions(&web).await?;
+    show_suggestions(web.client()).await?;
     place_orders(web.client().ready_timeout(START_TIME)).await
 }
 
@@ -57,8 +57,8 @@ async fn wait_for_workers(web: &App, count: usize) {
 }
 
 // ANCHOR: suggestions
-async fn show_suggestions(web: &App) -> rpcnet::Result<()> {
-    let suggestions = SuggestionsClient::new(web.client());
+async fn show_suggestions(client: ResilientClient) -> rpcnet::Result<()> {
+    let suggestions = SuggestionsClient::new(client);
 
     let mut hits = 0;
     for _ in 0..10 {
