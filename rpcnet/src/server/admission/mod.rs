@@ -155,10 +155,12 @@ impl Admission {
         let deadline = context.deadline();
         let waited = context.waited();
 
-        let can_leave = context.head().queue.wait.is_some_and(|wait| wait.max().is_zero());
+        // A client balances calls by their latency, but sends a keyed one to the worker of its request id, and one that has waited to
+        // any worker with room. If all calls avoided lines, workers that share one would get too uneven a load to find their limits.
+        let avoids_lines = context.request_id().is_some() || !waited.is_zero();
 
         let mut state = self.lock();
-        if can_leave && state.scheduler.wait_in_line(now, method).is_some() {
+        if avoids_lines && state.scheduler.wait_in_line(now, method).is_some() {
             return None;
         }
 

@@ -29,7 +29,7 @@ fn context(deadline: Option<std::time::Instant>) -> Context {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_can_go_elsewhere_does_not_enter_a_proven_line() {
+async fn only_a_call_that_has_waited_elsewhere_avoids_a_proven_line() {
     let (admission, get, _) = admission(10_000);
     let deadline = || Some(now() + 4_000 * STEP);
 
@@ -40,12 +40,12 @@ async fn a_call_that_can_go_elsewhere_does_not_enter_a_proven_line() {
         advance(STEP).await;
     }
 
-    let starts = |wait_max| {
+    let starts = |waited| {
         let mut head = CallHead::plain("get");
-        head.queue.wait = Some(WaitLimit::new(wait_max, Duration::ZERO));
+        head.queue.wait = Some(WaitLimit::new(Duration::ZERO, waited));
         admission.try_admit(get, &Context::new(head, deadline(), &Arc::default())).is_some()
     };
-    assert_eq!([Duration::ZERO, STEP].map(starts), [false, true]);
+    assert_eq!([Duration::ZERO, STEP].map(starts), [true, false]);
 }
 
 /// The calls have no deadline, so a lost wake-up leaves one in the queue at the end of a round.

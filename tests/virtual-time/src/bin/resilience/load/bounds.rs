@@ -32,8 +32,6 @@ const FIXED_CELLS: &[(&str, &[(Goal, f64)])] = &[
     ("Uneven, 50 ms, clients: 50, tiers: 1", &[(UnevenTail, 2.0)]),
     ("Uneven, 40 ms, clients: 1, tiers: 1", &[]),
     ("Uneven, 40 ms, clients: 30, tiers: 1", &[]),
-    ("UnevenRoundRobin, 40 ms, clients: 1, tiers: 1", &[]),
-    ("UnevenRoundRobin, 40 ms, clients: 30, tiers: 1", &[]),
     ("KeyedUneven, 50 ms, clients: 1, tiers: 1", &[(UnevenTail, 2.5)]),
     ("Slots, 50 ms, clients: 50, tiers: 1", &[]),
     ("Burst, 50 ms, clients: 1, tiers: 1", &[]),

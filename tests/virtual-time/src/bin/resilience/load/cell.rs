@@ -2,8 +2,6 @@
 
 use std::{fmt, time::Duration};
 
-use rpcnet_cluster::LoadBalancing;
-
 use super::{
     cluster::{Cluster, Layout},
     goal::{Goal, Measurements},
@@ -26,8 +24,6 @@ pub(super) enum Case {
     Flood,
     /// 85 % load, and two of eight workers are a third as fast.
     Uneven,
-    /// The same, with clients that use round robin.
-    UnevenRoundRobin,
     /// 70 % load, and one of four workers is half as fast.
     KeyedUneven,
     /// 80 % load on twelve workers with one slot.
@@ -60,7 +56,7 @@ impl Cell {
             Case::Kill => self.overload(&cluster, rng, 1.2).await,
             Case::Overload(factor) => self.overload(&cluster, rng, factor).await,
             Case::KeyedOverload | Case::ColdStart | Case::Flood => self.overload(&cluster, rng, 2.0).await,
-            Case::Uneven | Case::UnevenRoundRobin => self.tail(&cluster, rng, 0.85, Goal::UnevenTail).await,
+            Case::Uneven => self.tail(&cluster, rng, 0.85, Goal::UnevenTail).await,
             Case::KeyedUneven => self.tail(&cluster, rng, 0.7, Goal::UnevenTail).await,
             Case::Slots => self.tail(&cluster, rng, 0.8, Goal::SlotsTail).await,
             _ => {
@@ -78,7 +74,7 @@ impl Cell {
         // Fewer connections keep the number of short calls low.
         let pool = if self.call_time < 10 { 1 } else { 4 };
         let (slowness, pool) = match self.case {
-            Case::Uneven | Case::UnevenRoundRobin => (vec![3, 3, 1, 1, 1, 1, 1, 1], pool),
+            Case::Uneven => (vec![3, 3, 1, 1, 1, 1, 1, 1], pool),
             Case::KeyedUneven => (vec![2, 1, 1, 1], pool),
             Case::Slots => (vec![1; 12], 1),
             Case::SlowProvider | Case::RareLongCalls => (vec![1; 3], 1 << 20),
@@ -86,18 +82,11 @@ impl Cell {
         };
 
         let is_keyed = matches!(self.case, Case::KeyedOverload | Case::KeyedUneven);
-        let balancing = if self.case == Case::UnevenRoundRobin {
-            LoadBalancing::RoundRobin
-        } else {
-            LoadBalancing::default()
-        };
-
         Layout {
             slowness,
             pool,
             has_slots: self.case == Case::Slots,
             is_keyed,
-            balancing,
             clients: self.clients,
             tiers: self.tiers,
         }

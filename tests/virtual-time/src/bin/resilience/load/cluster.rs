@@ -1,4 +1,4 @@
-//! Workers whose handlers hide a pool, the tiers before them, and their clients. The servers have the default settings.
+//! Workers whose handlers hide a pool, the tiers before them, and their clients. All settings are the defaults.
 
 use std::{
     collections::BTreeSet,
@@ -55,7 +55,6 @@ pub(super) struct Layout {
     /// Whether the workers declare their pool as slots.
     pub(super) has_slots: bool,
     pub(super) is_keyed: bool,
-    pub(super) balancing: LoadBalancing,
     pub(super) clients: usize,
     /// 1 or 3.
     pub(super) tiers: u32,
@@ -92,8 +91,9 @@ impl Cluster {
         let cluster = TestCluster::new(seed);
         cluster.network().set_latency(Duration::from_millis(1));
         let caller = cluster.node("caller").start().await;
-        let new_client =
-            |node: &TestNode| ResilientClient::new(WorkerRegistry::new(node.membership(), layout.balancing));
+        let new_client = |node: &TestNode| {
+            ResilientClient::new(WorkerRegistry::new(node.membership(), LoadBalancing::default()))
+        };
 
         let (mut workers, runs) = (Vec::new(), Arc::<Mutex<Runs>>::default());
         for (number, slowness) in layout.slowness.iter().copied().enumerate() {

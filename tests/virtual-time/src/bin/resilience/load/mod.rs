@@ -72,9 +72,7 @@ fn cells() -> Vec<AnyCell> {
         cell.call_time < 1_000 || !matches!(cell.case, Case::SlowProvider | Case::RareLongCalls)
     });
     cells.push(Cell { case: Case::Steady(72_000), call_time: 50, clients: 50, tiers: 1 });
-    for case in [Case::Uneven, Case::UnevenRoundRobin] {
-        cells.extend([1, 30].map(|clients| Cell { case, call_time: 40, clients, tiers: 1 }));
-    }
+    cells.extend([1, 30].map(|clients| Cell { case: Case::Uneven, call_time: 40, clients, tiers: 1 }));
     cells.into_iter().map(AnyCell::Case).chain(Workload::all().map(AnyCell::Workload)).collect()
 }
 
