@@ -74,7 +74,7 @@ const UNUSED_TIMEOUTS: u32 = 2;
 /// A call that takes longer than this number of targets is overdue. The durations at a correct limit spread that far.
 const OVERDUE_TARGETS: u32 = 2;
 
-/// Overdue and dropped calls keep a limit alive while they end at this share of the earlier throughput, as in a line that drains.
+/// Dropped calls keep a limit alive while they end at this share of the earlier throughput, as in a line that drains.
 const DRAIN_THROUGHPUT_SHARE: f64 = 0.5;
 
 /// Such a call postpones the end by at most its duration per place, divided by this. The calls at the floor alone then cannot prevent it.
@@ -168,13 +168,12 @@ impl Limit {
     }
 
     fn postpone_stall(&mut self, now: Instant, call: EndedCall) {
-        let is_overdue = call.has_timed_out() || call.duration > OVERDUE_TARGETS * self.target;
-
-        if call.ending == Ending::Dropped || is_overdue && call.run.started_at > self.started_at {
-            // It shows only that the pool has done the work of one call. If these are rare, the limit has lowered the successes.
+        if call.ending == Ending::Dropped {
+            // Its work can go on.
             let work = Duration::from_secs_f64(1.0 / (DRAIN_THROUGHPUT_SHARE * self.throughput_before));
             self.stalls_at += work.min(call.duration / (POSTPONEMENT_DIVISOR * self.floor as u32));
-        } else if is_overdue {
+        } else if call.has_timed_out() || call.duration > OVERDUE_TARGETS * self.target {
+            // Other workers can still fill a shared line. Until they have their limits, few calls return here, as at a slow provider.
             self.stalls_at = now + DRAIN_TIMEOUTS * self.timeout;
         } else {
             self.stalls_at = now + self.target + half_of(self.timeout);

@@ -15,8 +15,8 @@
 //! 6. As many calls then run as return within a target time, but at least as many as the line has served at once.
 //! 7. The target is 2.5 times the usual duration, or more for handlers that compute, within bounds that the timeout sets; it rises to that
 //!    of other limited methods, which can share a pool, and if calls are late even at the lowest limit.
-//! 8. The limit ends if its target or its calls take more than half of the timeout, if no call returns in time for too long while the
-//!    others end at less than half of the earlier rate, or when no call has reached it for two timeouts.
+//! 8. The limit ends if its target or its calls take more than half of the timeout, if no call returns for too long, because handlers
+//!    can wait for further calls, or when no call has reached it for two timeouts.
 //!
 //! **The `queue`**
 //!

@@ -177,24 +177,6 @@ fn a_provider_with_room_that_slows_down_to_half_of_the_timeout_holds_no_call() {
     }
 }
 
-/// In its first seconds, such a slowdown can look like a line. The limit then ends after the calls before it, and two timeouts.
-#[test]
-fn a_limit_at_a_provider_with_room_ends_when_its_successes_have_fallen() {
-    let longest_holds = (0..60).map(|seed| {
-        let rng = &mut Rng::with_seed(seed);
-        let times = arrivals(rng, &[(40.0, 120.0)]);
-        let jobs =
-            times.into_iter().map(|at| Job::new(at, gamma(rng, if at > 30.0 { 6.0 } else { 0.1 }), 10.0));
-
-        let jobs = simulate(&[ROOMY], jobs.collect());
-        let holds = jobs.split(|job| job.has_started && job.waited == 0.0);
-        holds.filter_map(|held| Some(held.last()?.at - held.first()?.at)).fold(0.0, f64::max)
-    });
-
-    let longest = longest_holds.fold(0.0, f64::max);
-    assert!(longest > 0.0 && longest < 40.0, "{longest} s");
-}
-
 /// Returns calls that overload pool 0 for 120 s, so that their method has a limit. They take 1 s.
 fn overload(rng: &mut Rng) -> Vec<Job> {
     let times = arrivals(rng, &[(2.0, 60.0), (12.0, 60.0)]);
