@@ -5,7 +5,7 @@
 //! 1. A call starts at once if the server is below `concurrent_calls_max`, and its method has a free slot or is below its automatic limit,
 //!    which ignores calls without a deadline.
 //! 2. A method *hangs*, and refuses new calls, while it runs half of the permitted calls and 64 of them have lost their caller.
-//! 3. A call that asks not to wait goes back with its expected wait instead of entering a queue, or a line if it is keyed or has waited
+//! 3. A call that asks not to wait goes back with the wait at its own position instead of entering a queue, or a line if it is keyed or has waited
 //!    elsewhere (`waiting`).
 //!
 //! **The automatic limit**

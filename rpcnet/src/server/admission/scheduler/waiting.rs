@@ -84,7 +84,7 @@ impl Scheduler {
 
         // A call that an automatic limit holds back takes the place that it would have had among the running ones.
         let Ceilings { running_max, queued_max, .. } = self.ceilings;
-        let call_time = self.methods[index].call_time();
+        let pace = self.methods[index].pace();
         let are_slots_full = self.is_queue_of_slots_full(now, index, call);
         let is_queue_full =
             are_slots_full || self.running + self.queued >= running_max.saturating_add(queued_max);
@@ -92,12 +92,12 @@ impl Scheduler {
         let displaced = is_queue_full.then(|| self.find_displaceable(index, call, are_slots_full));
         let queue = &mut self.methods[index].queue;
         if displaced == Some(None) {
-            queue.handle_overflow(now, call, call_time);
+            queue.handle_overflow(now, call, pace.call_time);
             return Some(Refusal::QueueFull);
         }
 
         if call.wait_max == Some(Duration::ZERO) {
-            let calls_ahead = queue.calls_ahead(now, call, call_time);
+            let calls_ahead = queue.calls_ahead(now, call, pace);
             return Some(Refusal::Full {
                 expected_wait: calls_ahead.map(|calls| self.expected_wait(index, calls)),
             });
@@ -183,9 +183,9 @@ impl Scheduler {
     }
 
     fn refuse_due(&mut self, now: Instant, index: usize) {
-        let call_time = self.methods[index].call_time();
+        let pace = self.methods[index].pace();
 
-        while let Some((ticket, calls_ahead)) = self.methods[index].queue.pop_due(now, call_time) {
+        while let Some((ticket, calls_ahead)) = self.methods[index].queue.pop_due(now, pace) {
             let refusal = match calls_ahead {
                 Ok(calls) => Refusal::Full { expected_wait: Some(self.expected_wait(index, calls)) },
                 Err(refusal) => refusal,

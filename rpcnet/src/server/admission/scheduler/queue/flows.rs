@@ -54,6 +54,9 @@ const IDLE_FLOWS_MAX: usize = 1_024;
 /// The flows at the end of the order that are searched for a call to displace. They have had the most turns.
 const SEARCHED_FLOWS: usize = 8;
 
+/// Bounds the time under the lock. A call behind this many counts as the last one, until it has advanced.
+const COUNTED_CALLS_MAX: usize = 256;
+
 impl Flows {
     pub(super) fn insert(&mut self, ticket: Ticket, waiter: &Waiter) {
         self.remove_idle();
@@ -130,6 +133,19 @@ impl Flows {
     /// Returns the number of waiting calls in the call's flow.
     pub(super) fn len_of(&self, call: &Call) -> usize {
         self.all.get(&flow_id(call)).map_or(0, |flow| flow.calls.len())
+    }
+
+    /// Returns the newest call in the call's flow.
+    pub(super) fn newest_of(&self, call: &Call) -> Option<Ticket> {
+        self.all.get(&flow_id(call))?.calls.last().map(|(_, ticket)| *ticket)
+    }
+
+    /// Returns the number of calls in the flow of `waiter` that have waited longer, or `None` if they are too many to count.
+    pub(super) fn count_older(&self, waiter: &Waiter) -> Option<usize> {
+        let Some(flow) = self.all.get(&flow_id(&waiter.call)) else { return Some(0) };
+
+        let older = flow.calls.range(..=(waiter.waits_since(), Ticket::MAX));
+        Some(older.take(COUNTED_CALLS_MAX).count()).filter(|count| *count < COUNTED_CALLS_MAX)
     }
 
     /// Returns a waiting call of a lower priority or a longer flow than `call`, with its priority and the length of its flow.

@@ -87,11 +87,12 @@ impl Queue {
     }
 
     /// Returns the number of calls that would start before this one, or `None` if its flow is being shed.
-    pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, call_time: Duration) -> Option<usize> {
-        self.review_losses(now, call_time);
+    pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, pace: Pace) -> Option<usize> {
+        self.review_losses(now, pace.call_time);
 
-        let short_wait = self.losses.short_wait(&self.flows, &Waiter::new(now, *call), call_time);
-        short_wait.is_none().then(|| self.turns_ahead(call))
+        let waiter = Waiter::new(now, *call);
+        let short_wait = self.losses.short_wait(&self.flows, &waiter, pace.call_time);
+        short_wait.is_none().then(|| self.position(now, &waiter, pace))
     }
 
     pub(super) fn push(&mut self, now: Instant, ticket: Ticket, call: Call, call_time: Duration) {
@@ -126,11 +127,8 @@ impl Queue {
     }
 
     /// Removes a call whose wait is over. If its client can search again, returns the number of calls that would start before it.
-    pub(super) fn pop_due(
-        &mut self,
-        now: Instant,
-        call_time: Duration,
-    ) -> Option<(Ticket, Result<usize, Refusal>)> {
+    pub(super) fn pop_due(&mut self, now: Instant, pace: Pace) -> Option<(Ticket, Result<usize, Refusal>)> {
+        let call_time = pace.call_time;
         self.review_losses(now, call_time);
 
         loop {
@@ -141,7 +139,7 @@ impl Queue {
                 }
                 Some((at, None)) if at <= now => {
                     let waiter = self.remove(ticket)?;
-                    return Some((ticket, Ok(self.turns_ahead(&waiter.call))));
+                    return Some((ticket, Ok(self.position(now, &waiter, pace))));
                 }
                 _ => self.set_timer(ticket, call_time),
             }
@@ -160,15 +158,9 @@ impl Queue {
         let (oldest, newest) = self.flows.next_calls()?;
         let last = &self.waiters[&newest];
 
-        let has_lost = self.flows.has_lost(&last.call);
-        let ratio = has_lost.then(|| self.backlog_ratio(now, last, pace)).flatten();
-        let is_behind = has_lost && ratio.is_none_or(|ratio| ratio >= 1.0);
-
-        // Without further arrivals, oldest first serves more calls: the newest ones can still start when the others have expired.
-        let has_arrivals = now.saturating_duration_since(last.arrived_at) < call_time;
-        let is_flooded = has_arrivals && ratio.is_some_and(|ratio| ratio >= FLOOD_RATIO);
-        let is_shed = self.losses.short_wait(&self.flows, last, call_time).is_some();
-        let next = if is_flooded || is_shed { newest } else { oldest };
+        let is_behind = self.flows.has_lost(&last.call)
+            && self.backlog_ratio(now, last, pace).is_none_or(|ratio| ratio >= 1.0);
+        let next = if self.starts_newest(now, last, pace) { newest } else { oldest };
 
         let is_tight = |waiter: &Waiter| {
             let margin =
@@ -184,6 +176,18 @@ impl Queue {
         Some((next, is_next_tight))
     }
 
+    /// Returns whether the `newest` call of a flow starts first.
+    fn starts_newest(&self, now: Instant, newest: &Waiter, pace: Pace) -> bool {
+        if !self.flows.has_lost(&newest.call) {
+            return false;
+        }
+
+        // Without further arrivals, oldest first serves more calls: the newest ones can still start when the others have expired.
+        let has_arrivals = now.saturating_duration_since(newest.arrived_at) < pace.call_time;
+        self.losses.short_wait(&self.flows, newest, pace.call_time).is_some()
+            || has_arrivals && self.backlog_ratio(now, newest, pace).is_some_and(|ratio| ratio >= FLOOD_RATIO)
+    }
+
     /// Returns the time that a flow needs at the current throughput, as a multiple of the time that its `newest` call can wait.
     fn backlog_ratio(&self, now: Instant, newest: &Waiter, pace: Pace) -> Option<f64> {
         let wait_left = newest.expires_at(pace.call_time)?.saturating_duration_since(now);
@@ -193,12 +197,21 @@ impl Queue {
         Some(self.len().min(turns) as f64 / calls_max)
     }
 
-    /// Estimates the number of calls that would start before a new one of this flow.
-    fn turns_ahead(&self, call: &Call) -> usize {
-        if self.flows.is_outranked(call) {
-            return self.len();
+    /// Estimates the number of calls that would start before one that is not in the queue.
+    ///
+    /// A call usually passes the younger ones of its flow. If its client compared the ends of the queues, it could expire in one of them while
+    /// another server starts younger calls.
+    fn position(&self, now: Instant, waiter: &Waiter, pace: Pace) -> usize {
+        let flow_len = self.flow_len(&waiter.call);
+        let newest = self.flows.newest_of(&waiter.call);
+        let is_last = newest.is_some_and(|newest| self.starts_newest(now, &self.waiters[&newest], pace));
+        let ahead_in_flow = self.flows.count_older(waiter).filter(|_| !is_last).unwrap_or(flow_len);
+
+        let position_max = self.len() - flow_len + ahead_in_flow;
+        if self.flows.is_outranked(&waiter.call) {
+            return position_max;
         }
-        self.len().min((self.flow_len(call) + 1) * self.flows.waiting_count())
+        position_max.min((ahead_in_flow + 1) * self.flows.waiting_count())
     }
 
     fn due(&self, ticket: Ticket, call_time: Duration) -> Option<Due> {

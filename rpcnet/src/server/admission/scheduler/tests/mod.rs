@@ -3,6 +3,7 @@
 mod harmless;
 mod model;
 mod needless;
+mod position;
 mod shedding;
 
 use std::time::{Duration, Instant};

@@ -155,7 +155,7 @@ fn queue_after_loss() -> (Queue, Instant) {
         now += STEP;
     }
 
-    assert_eq!(queue.pop_due(now, CALL_TIME), Some((0, Err(Refusal::Expired))));
+    assert_eq!(queue.pop_due(now, pace(100.0)), Some((0, Err(Refusal::Expired))));
     (queue, now)
 }
 
@@ -184,15 +184,12 @@ fn a_flow_that_has_lost_a_call_keeps_its_order_and_its_whole_wait_if_it_fits_the
 }
 
 #[test]
-fn a_call_takes_turns_with_another_caller_but_waits_for_all_calls_of_a_higher_priority() {
-    let calls_ahead = [Priority::Normal, Priority::High].map(|priority| {
-        let (mut queue, now) = (Queue::new(Gate::Automatic), Instant::now());
-        (0..50)
-            .for_each(|ticket| queue.push(now, ticket, Call { caller: 1, ..call(now, priority) }, CALL_TIME));
+fn an_old_call_counts_as_the_last_one_while_the_newest_start_first() {
+    let (mut queue, now) = queue_after_loss();
+    let old = Call { waited: TIMEOUT, ..call(now, Priority::Normal) };
 
-        queue.calls_ahead(now, &call(now, Priority::Normal), CALL_TIME)
-    });
-    assert_eq!(calls_ahead, [Some(1), Some(50)]);
+    let calls_ahead = [110.0, 45.0].map(|throughput| queue.calls_ahead(now, &old, pace(throughput)));
+    assert_eq!(calls_ahead, [Some(0), Some(89)]);
 }
 
 #[test]
