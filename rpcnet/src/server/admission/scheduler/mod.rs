@@ -5,8 +5,8 @@
 //! 1. A call starts at once if the server is below `concurrent_calls_max`, and its method has a free slot or is below its automatic limit,
 //!    which ignores calls without a deadline.
 //! 2. A method *hangs*, and refuses new calls, while it runs half of the permitted calls and 64 of them have lost their caller.
-//! 3. A call that asks not to wait goes back with the wait at its own position instead of entering a queue, or a line if it is keyed or has waited
-//!    elsewhere (`waiting`).
+//! 3. A call that asks not to wait goes back with the wait at its own position instead of entering a queue, or a line if it is keyed or has
+//!    waited elsewhere (`waiting`).
 //!
 //! **The automatic limit**
 //!
@@ -30,8 +30,8 @@
 //!
 //! **A lasting `overload`**
 //!
-//! 13. When calls have expired for a timeout, or for up to eight if a batch job is likely, their callers get newest first and early
-//!     rejections.
+//! 13. When calls have expired for a timeout, or for up to eight if a batch job is likely, and still do not fit, their callers get newest
+//!     first and early rejections.
 //! 14. Losses count for calls with up to twice their timeout, and those of the calls that get turns take precedence.
 //! 15. Early rejections end when they multiply the calls, the queue does not grow in a pause, the starts of the method or of its main
 //!     caller rise, or no call is lost any more, and after 32 timeouts in any case.

@@ -213,14 +213,16 @@ impl Overload {
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
-    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
+    ///
+    /// `flow_fits` is true if the other calls of its flow can start in time. The losses of a surge go on for a timeout after its end.
+    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration, flow_fits: bool) {
         if !self.is_lasting() {
             self.rejections.expected += f64::from(SHORT_WAITS_MAX);
         }
 
         let timeouts = now.saturating_duration_since(self.started_at).div_duration_f64(self.timeout);
         match self.phase {
-            Phase::Losing if timeouts >= f64::from(self.backoff) => {
+            Phase::Losing if timeouts >= f64::from(self.backoff) && !flow_fits => {
                 self.rejections.expected /= timeouts;
                 self.starts.expected /= timeouts;
                 self.started_at = now;
@@ -286,6 +288,12 @@ impl Overload {
 impl Starts {
     pub(super) fn new(now: Instant) -> Self {
         Self { since: now, count: 0, lowest_mean: f64::INFINITY, rate: Rate::new(now) }
+    }
+
+    /// Returns the time in which this number of calls would start. Returns `None` before the first start.
+    pub(super) fn drain_time(&self, now: Instant, calls: usize) -> Option<Duration> {
+        let time_per_call = now.saturating_duration_since(self.since).checked_div(self.count)?;
+        time_per_call.checked_mul(calls as u32)
     }
 
     /// Returns the rate of the starts, with the lowest mean or `expected_min` as its expected value. Returns `None` in the first timeout.

@@ -6,7 +6,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use super::{
@@ -164,6 +164,12 @@ impl Flows {
 
     pub(super) fn has_lost(&self, call: &Call) -> bool {
         self.all.get(&flow_id(call)).is_some_and(|flow| flow.since_loss.is_some())
+    }
+
+    /// Returns the time that the call's flow needs, at the rate of its starts since its first loss.
+    pub(super) fn drain_time(&self, now: Instant, call: &Call) -> Option<Duration> {
+        let flow = self.all.get(&flow_id(call))?;
+        flow.since_loss.as_ref()?.drain_time(now, flow.calls.len())
     }
 
     pub(super) fn handle_lost(&mut self, now: Instant, call: &Call) {

@@ -71,6 +71,7 @@ impl Losses {
         waiter: &Waiter,
         call_time: Duration,
         next_timeout: Option<Duration>,
+        flow_fits: bool,
     ) -> bool {
         let Some(timeout) = waiter.timeout() else { return false };
 
@@ -87,7 +88,7 @@ impl Losses {
 
         let overload =
             self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.cause));
-        overload.handle_lost(now, call_time);
+        overload.handle_lost(now, call_time, flow_fits);
         true
     }
 

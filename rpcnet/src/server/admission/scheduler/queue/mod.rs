@@ -5,7 +5,7 @@
 //! | normal | oldest first | until the call can no longer finish |
 //! | the flow has lost a call, unless it fits the throughput of an automatic limit | oldest first | shorter by a margin |
 //! | the flow has lost a call, has twice as many calls as fit that throughput, and calls still arrive | newest first | shorter by a margin |
-//! | the queue has lost calls for at least one timeout, also of this flow | newest first | at most about one call time |
+//! | the queue has lost calls for at least one timeout, also of this flow, and is still too long | newest first | at most about one call time |
 //!
 //! A flow that has lost no call has its whole wait. A lasting `overload` fails quickly, but only for the flows that get less than they ask
 //! for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015). That order and the margin themselves lose calls of a batch
@@ -149,7 +149,7 @@ impl Queue {
     /// Records a call for which the queue has no place.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
         self.review_losses(now, call_time);
-        self.handle_lost(now, &Waiter::new(now, *call), call_time);
+        self.handle_lost(now, &Waiter::new(now, *call), call_time, false);
     }
 
     /// Returns the next call by the table at the top, and whether it is too late to start.
@@ -230,20 +230,29 @@ impl Queue {
         let Some(waiter) = self.remove(ticket) else { return refusal };
 
         if refusal == Refusal::Expired {
-            self.handle_lost(now, &waiter, call_time);
+            self.handle_lost(now, &waiter, call_time, self.flow_fits(now, &waiter.call, call_time));
         } else {
             self.losses.handle_rejected_early(now, &waiter, call_time);
         }
         refusal
     }
 
-    fn handle_lost(&mut self, now: Instant, waiter: &Waiter, call_time: Duration) {
+    /// Returns whether the newest call in the flow of a lost one can still finish. Unlike `backlog_ratio`, this also works at slots.
+    fn flow_fits(&self, now: Instant, lost: &Call, call_time: Duration) -> bool {
+        let newest = self.flows.newest_of(lost);
+        let expires_at = newest.and_then(|newest| self.waiters[&newest].expires_at(call_time));
+
+        let wait = self.flows.drain_time(now, lost);
+        wait.zip(expires_at).is_some_and(|(wait, at)| wait < at.saturating_duration_since(now))
+    }
+
+    fn handle_lost(&mut self, now: Instant, waiter: &Waiter, call_time: Duration, flow_fits: bool) {
         if waiter.timeout().is_some() {
             self.losses.update_share(true, self.len());
         }
 
         let next_timeout = self.flows.next_calls().and_then(|(_, newest)| self.waiters[&newest].timeout());
-        if self.losses.handle_lost(now, waiter, call_time, next_timeout) {
+        if self.losses.handle_lost(now, waiter, call_time, next_timeout, flow_fits) {
             self.flows.handle_lost(now, &waiter.call);
         }
     }

@@ -210,7 +210,7 @@ fn early_rejections_start_later_after_timeouts_and_at_slots_with_few_call_times_
 
         (1..20).find(|_| {
             now += steps * Server::STEP;
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
             overload.is_shedding()
         })
     };
@@ -226,7 +226,7 @@ fn a_batch_job_with_a_short_timeout_ends_the_early_rejections_that_triple_its_lo
         let mut now = Instant::now();
         let mut overload = Overload::new(now, timeout, Server::STEP, Cause::Slots);
         while !overload.is_shedding() {
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
             now += Server::STEP;
         }
 
@@ -335,7 +335,7 @@ fn a_flow_ends_an_overload_only_if_it_gets_most_of_the_starts() {
 
         (0..3_000).any(|step| {
             now += Server::STEP;
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
 
             let is_own = step % 10 < if step < 1_000 { 1 } else { tenths };
             overload.handle_started(now, Server::STEP, is_own.then_some(&mut flow))
@@ -352,7 +352,7 @@ fn a_flow_that_takes_over_the_starts_soon_after_its_first_loss_ends_the_overload
 
     let has_ended = (0..200).any(|step| {
         now += Server::STEP;
-        overload.handle_lost(now, Server::STEP);
+        overload.handle_lost(now, Server::STEP, false);
 
         let is_own = step % 2 == 0 || step > 50;
         overload.handle_started(now, Server::STEP, is_own.then_some(&mut flow))
@@ -370,7 +370,7 @@ fn calls_that_start_together_are_no_recovery() {
     for _ in 0..100 {
         now += call_time;
         assert!((0..64).all(|_| !overload.handle_started(now, call_time, Some(&mut flow))));
-        overload.handle_lost(now, call_time);
+        overload.handle_lost(now, call_time, false);
     }
     assert!(overload.is_shedding());
 }
@@ -476,7 +476,7 @@ fn short_calls_are_still_shed_with_the_excess_of_other_workers_but_not_for_a_bat
         let mut overload = Overload::new(now, timeout, Server::STEP, Cause::Slots);
         for _ in 0..1_000 {
             now += Server::STEP;
-            overload.handle_lost(now, Server::STEP);
+            overload.handle_lost(now, Server::STEP, false);
         }
 
         (0..1_000).any(|_| {
