@@ -64,7 +64,7 @@ impl Losses {
         }
     }
 
-    /// Records a lost call. Returns `false` if it is no part of the overload. `next_timeout` is the timeout of the next flow.
+    /// Records a lost call. Returns whether it counts towards the overload. `next_timeout` is the timeout of the next flow.
     pub(super) fn handle_lost(
         &mut self,
         now: Instant,
