@@ -51,11 +51,11 @@ impl Scheduler {
 
     /// Starts a waiting call out of turn, in the slot of a stream that it has ended. The slot counts twice until that stream is released.
     pub(crate) fn handle_reclaimed(&mut self, now: Instant, method: usize, ticket: Ticket) {
+        let call_time = self.methods[method].call_time();
         if self.can_run(method)
-            && let Some(waiter) = self.methods[method].queue.remove(ticket)
+            && let Some(decision) = self.methods[method].queue.pop_out_of_turn(now, ticket, call_time)
         {
-            self.start(now, method, ticket, &waiter);
-            self.handle_dequeued(now, method);
+            self.start_or_refuse(now, method, ticket, decision);
         }
     }
 
@@ -161,14 +161,23 @@ impl Scheduler {
         };
 
         let method = &mut self.methods[index];
-        let Some((ticket, result)) = method.queue.pop(now, method.pace()) else { return false };
-        match result {
+        let Some((ticket, decision)) = method.queue.pop(now, method.pace()) else { return false };
+        self.start_or_refuse(now, index, ticket, decision);
+        true
+    }
+
+    fn start_or_refuse(
+        &mut self,
+        now: Instant,
+        index: usize,
+        ticket: Ticket,
+        decision: Result<Waiter, Refusal>,
+    ) {
+        match decision {
             Ok(waiter) => self.start(now, index, ticket, &waiter),
             Err(refusal) => self.refuse(index, ticket, refusal),
         }
-
         self.handle_dequeued(now, index);
-        true
     }
 
     fn start(&mut self, now: Instant, index: usize, ticket: Ticket, waiter: &Waiter) {

@@ -126,6 +126,21 @@ impl Queue {
         Some((ticket, Ok(self.remove(ticket)?)))
     }
 
+    /// Like [`pop`](Self::pop), for a call that passes the others. Returns `None` if it has left the queue.
+    pub(super) fn pop_out_of_turn(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        call_time: Duration,
+    ) -> Option<Result<Waiter, Refusal>> {
+        self.review_losses(now, call_time);
+
+        if self.waiters.get(&ticket)?.is_too_late(now, call_time) {
+            return Some(Err(self.refuse(now, ticket, Refusal::Expired, call_time)));
+        }
+        self.remove(ticket).map(Ok)
+    }
+
     /// Removes a call whose wait is over. If its client can search again, returns the number of calls that would start before it.
     pub(super) fn pop_due(&mut self, now: Instant, pace: Pace) -> Option<(Ticket, Result<usize, Refusal>)> {
         let call_time = pace.call_time;
@@ -165,13 +180,13 @@ impl Queue {
         let is_tight = |waiter: &Waiter| {
             let margin =
                 if is_behind { self.losses.margin(waiter, call_time, deviation) } else { Duration::ZERO };
-            waiter.expires_at(call_time + margin).is_some_and(|at| at <= now)
+            waiter.is_too_late(now, call_time + margin)
         };
         let is_next_tight = is_tight(&self.waiters[&next]);
 
         // At the end of a burst, no call with more time could use the place.
         if self.flows.waiting_count() == 1 && is_next_tight && is_tight(last) {
-            return Some((newest, last.expires_at(call_time).is_some_and(|at| at <= now)));
+            return Some((newest, last.is_too_late(now, call_time)));
         }
         Some((next, is_next_tight))
     }

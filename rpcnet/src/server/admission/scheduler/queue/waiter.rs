@@ -41,6 +41,10 @@ impl Waiter {
             if call_time < timeout { call_time.max(timeout / RETURN_DIVISOR) } else { half_of(timeout) };
         Some(deadline.checked_sub(needed).unwrap_or(self.arrived_at))
     }
+
+    pub(super) fn is_too_late(&self, now: Instant, call_time: Duration) -> bool {
+        self.expires_at(call_time).is_some_and(|at| at <= now)
+    }
 }
 
 impl Call {

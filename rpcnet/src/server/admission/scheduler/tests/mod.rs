@@ -4,6 +4,7 @@ mod harmless;
 mod model;
 mod needless;
 mod position;
+mod reclaimed;
 mod shedding;
 
 use std::time::{Duration, Instant};
