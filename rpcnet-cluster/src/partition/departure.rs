@@ -27,7 +27,7 @@ impl PartitionDetector {
 
         // A side with the quorum replaces its baseline anyway, so a crash stays a failure there.
         let lacks_quorum = !self.is_on_quorum_side();
-        // A leaving member can have a witness that an outdated baseline lacks.
+        // A leaving member can have a witness that an outdated baseline lacks. A node that leaves itself counts only successors.
         let knows_witnesses =
             is_staying && !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
         let baseline = &mut self.baseline;

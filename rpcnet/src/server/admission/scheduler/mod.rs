@@ -6,7 +6,7 @@
 //!    which ignores calls without a deadline.
 //! 2. A method *hangs*, and refuses new calls, while it runs half of the permitted calls and 64 of them have lost their caller.
 //! 3. A call that asks not to wait goes back with the wait at its own position instead of entering a queue, or a line if it is keyed or has
-//!    waited elsewhere (`waiting`).
+//!    waited elsewhere, and one with a `wait_max` goes back after that time (`waiting`).
 //!
 //! **The automatic limit**
 //!
@@ -21,10 +21,12 @@
 //! **The `queue`**
 //!
 //! 9. Free capacity goes to the highest priority, in which methods and then callers take turns, with continued streams and the oldest
-//!    calls first; a slot goes to the method that holds the fewest, or to the call that has ended its unread stream.
+//!    calls first; a slot goes to the method that holds the fewest, or, ahead of any priority, to the call that has ended the unread
+//!    stream in it, if rules 1 and 2 leave room for a further call.
 //! 10. A call waits while it can still finish, at slots also beyond the default `queued_calls_max`, and in a full queue it displaces one of
 //!     a lower priority or of a busier caller.
-//! 11. A caller that has lost a call and is still behind needs a margin for each start, and gets newest first if it is far behind.
+//! 11. A caller that has lost a call and is still behind needs a margin for each start, unless no waiting call has that margin, and gets
+//!     newest first if it is far behind.
 //! 12. Under the limit of handlers that do not compute, the rejection of an expired call waits until just before its deadline, as do early
 //!     rejections until some calls have returned.
 //!
