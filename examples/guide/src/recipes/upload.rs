@@ -1,6 +1,6 @@
 //! Uploads of files that are larger than a message.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tempfile::TempDir;
 use tokio::{
@@ -54,7 +54,7 @@ impl Drop for PartialFile {
 // ANCHOR_END: service
 
 // ANCHOR: client
-async fn upload_file(images: &ImagesClient, path: &Path) -> rpcnet::Result<Uuid> {
+async fn upload_file(images: &ImagesClient, path: &std::path::Path) -> rpcnet::Result<Uuid> {
     let mut file = File::open(path).await?;
     let (sender, chunks) = Streaming::channel(4);
     let send_chunks = async move {

@@ -55,8 +55,8 @@ struct Ledger {
 #[derive(Clone, Default)]
 struct BankService(Arc<Mutex<Ledger>>);
 
-// ANCHOR: service
 impl Bank for BankService {
+    // ANCHOR: service
     async fn pay(&self, request_id: Uuid, to: String, cents: u64) -> Result<Receipt, PaymentError> {
         sleep(Duration::from_millis(100)).await; // the work before the payment
         let mut ledger = self.0.lock(); // in production, a database transaction

@@ -1,5 +1,6 @@
 //! A shop of seven processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and retries.
 
+mod order_table;
 mod outbox;
 mod services;
 mod suggestions;
@@ -7,7 +8,6 @@ mod suggestions;
 use std::{
     env, io,
     process::Stdio,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -20,12 +20,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use outbox::Outbox;
-use services::{
-    Cards, CheckoutClient, CheckoutServer, CurrencyClient, CurrencyServer, PaymentClient, PaymentServer,
-    Rates, ShippingClient, ShippingServer, Till, Warehouse,
+use crate::{
+    order_table::OrderTable,
+    outbox::Outbox,
+    services::{
+        Cards, CheckoutClient, CheckoutServer, CurrencyClient, CurrencyServer, PaymentClient, PaymentServer,
+        Rates, ShippingClient, ShippingServer, Till, Warehouse,
+    },
+    suggestions::{Cache, SuggestionsClient, SuggestionsServer},
 };
-use suggestions::{Cache, SuggestionsClient, SuggestionsServer};
 
 const PRICE: u64 = 2_500;
 
@@ -73,7 +76,7 @@ async fn show_suggestions(client: ResilientClient) -> rpcnet::Result<()> {
 async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
     let outbox = Outbox {
         checkout: CheckoutClient::new(client.clone()),
-        orders: Arc::default(),
+        orders: OrderTable::default(),
         started_at: SystemTime::now(),
     };
     tokio::spawn(outbox.clone().retry_periodically());
@@ -104,7 +107,7 @@ async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
 
     println!("\ncurrency is repaired, and the outbox job finishes the orders");
     currency.set_broken(false).await?;
-    while !outbox.orders.lock().await.is_empty() {
+    while !outbox.orders.select_all().await.is_empty() {
         sleep(Duration::from_millis(100)).await;
     }
 

@@ -1,32 +1,32 @@
 //! Finishes the orders whose customers have given up. It runs in the caller of checkout, because request ids belong to their caller.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant, SystemTime},
-};
+use std::time::{Duration, Instant, SystemTime};
 
 use rpcnet::prelude::*;
 use rpcnet_cluster::ResilientClient;
-use tokio::{sync::Mutex, task::JoinSet, time::sleep};
+use tokio::{task::JoinSet, time::sleep};
 
-use crate::services::{CheckoutClient, ShopError};
+use crate::{
+    order_table::OrderTable,
+    services::{CheckoutClient, ShopError},
+};
 
+// ANCHOR: outbox
 /// Must be well within the window of checkout, which is 5 min by default.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) struct Outbox {
     pub(crate) checkout: CheckoutClient<ResilientClient>,
-    /// The price and the time of each open order. In a real shop, this is a table, so that it survives a restart.
-    pub(crate) orders: Arc<Mutex<BTreeMap<Uuid, (u64, SystemTime)>>>,
+    /// A table in your database, with the id, the price and the time of each open order.
+    pub(crate) orders: OrderTable,
+    /// The start of this process.
     pub(crate) started_at: SystemTime,
 }
 
-// ANCHOR: outbox
 impl Outbox {
     pub(crate) async fn place(self, id: Uuid, cents: u64) -> Result<String, CallError<ShopError>> {
-        let (cents, placed_at) = *self.orders.lock().await.entry(id).or_insert((cents, SystemTime::now()));
+        let (cents, placed_at) = self.orders.insert_if_new(id, cents, SystemTime::now()).await;
 
         // The client marks its own retries. Without a mark, an order from before a long downtime would count as a new one.
         let mut options = CallOptions::new();
@@ -37,7 +37,7 @@ impl Outbox {
 
         // Retries keep the journal alive, also while an order waits for a corrected release.
         if matches!(result, Ok(_) | Err(CallError::App(_))) {
-            self.orders.lock().await.remove(&id);
+            self.orders.delete(id).await;
         }
         result
     }
@@ -46,8 +46,8 @@ impl Outbox {
         loop {
             sleep(RETRY_INTERVAL).await;
 
-            let open = self.orders.lock().await.clone();
-            JoinSet::from_iter(open.into_iter().map(|(id, (cents, _))| self.clone().place(id, cents)))
+            let open = self.orders.select_all().await;
+            JoinSet::from_iter(open.into_iter().map(|(id, cents)| self.clone().place(id, cents)))
                 .join_all()
                 .await;
         }

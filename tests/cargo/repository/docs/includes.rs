@@ -14,11 +14,18 @@ use std::fs;
 
 use rpcnet_tests::repository::{SourceFile, assert_no_violations, files_with_extensions, repository_root};
 
+use super::imports::{SUMMARY, with_current_imports};
+
 const MARKER: &str = "<!-- include: ";
 const END_MARKER: &str = "<!-- end of include -->";
 
+/// Returns the source that a line names, if it is a marker.
+pub(super) fn source_of(line: &str) -> Option<&str> {
+    line.trim().strip_prefix(MARKER)?.strip_suffix(" -->")
+}
+
 /// Returns the text that a marker refers to, without anchors and common indentation.
-fn included_text(source: &str) -> Result<String, String> {
+pub(super) fn included_text(source: &str) -> Result<String, String> {
     let (path, anchor) = source.split_once('#').map_or((source, None), |(path, anchor)| (path, Some(anchor)));
     let text =
         fs::read_to_string(repository_root().join(path)).map_err(|error| format!("{path}: {error}"))?;
@@ -45,9 +52,7 @@ fn with_current_copies(text: &str) -> Result<String, String> {
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         output.push(line.to_owned());
-        let Some(source) = line.trim().strip_prefix(MARKER).and_then(|rest| rest.strip_suffix(" -->")) else {
-            continue;
-        };
+        let Some(source) = source_of(line) else { continue };
         let included = included_text(source)?;
         let first = lines.next().unwrap_or_default();
         let is_code = first.starts_with("```");
@@ -71,7 +76,7 @@ fn with_current_copies(text: &str) -> Result<String, String> {
 fn code_in_markdown_equals_its_source() {
     let bless = std::env::var_os("BLESS").is_some();
     let wrong = files_with_extensions(&["md"]).into_iter().filter_map(|SourceFile { path, text }| {
-        match with_current_copies(&text) {
+        match with_current_copies(&text).and_then(|page| with_current_imports(&path, &page)) {
             Ok(current) if current == text => None,
             Ok(current) if bless => {
                 fs::write(repository_root().join(path), current).unwrap();
@@ -96,6 +101,7 @@ fn all_rust_code_of_the_book_has_a_source() {
         let lines: Vec<_> = page.text.lines().collect();
         let starts = (0..lines.len()).filter(|&number| lines[number].starts_with("```rust"));
         let unsourced = starts.filter(|&number| number == 0 || !lines[number - 1].starts_with(MARKER));
+        let unsourced = unsourced.filter(|&number| !lines[..number].ends_with(&[SUMMARY, ""]));
         unsourced.map(|number| format!("{}:{}", page.path, number + 1)).collect::<Vec<_>>()
     });
     assert_no_violations("Rust code without a source", wrong);

@@ -4,6 +4,7 @@
 
 mod errors;
 mod guarantees;
+mod imports;
 mod includes;
 mod markdown;
 mod metrics;
