@@ -36,29 +36,43 @@ async fn added_reordered_and_removed_steps_complete() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renamed_step_does_not_run_again_and_neither_after_a_rollback() {
-    let mut shop = changed(&[("charge", 5)], &[("pay", 5)]).await;
-    shop.retry_for(SECOND).await;
+async fn a_renamed_step_runs_again_with_a_warning() {
+    let shop = changed(&[("charge", 5)], &[("pay", 5)]).await;
 
-    deploy(&mut shop, &[("charge", 5)]).await;
-    shop.assert_finishes(&[5]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_renamed_step_that_was_running_keeps_its_request_id() {
-    let mut shop = Shop::with_shared_store().await;
-    deploy(&mut shop, &[("charge", SLOW)]).await;
-    shop.crash_after(SECOND / 2).await;
-
-    deploy(&mut shop, &[("pay", SLOW)]).await;
-    shop.assert_finishes(&[SLOW]).await;
+    let warnings = Warnings::capture();
+    shop.assert_finishes(&[5, 5]).await;
+    assert_contains(warnings.text(), &["has finished without a step", r#"step="charge""#]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn added_steps_with_the_call_of_another_one_run() {
     let shop = changed(&[("second", 5)], &[("first", 5), ("second", 5), ("third", 5)]).await;
-    shop.retry_for(SECOND).await;
     shop.assert_finishes(&[5; 3]).await;
+}
+
+/// Takes a hold for each seller, and captures it. The amount of a capture is the number of its hold.
+async fn pay_sellers(ctx: Context, tiers: Tiers, sellers: &[&str]) -> rpcnet::Result<u64> {
+    for seller in sellers {
+        let hold = ctx.step(&format!("hold {seller}"), |id| tiers.hold(id, 500)).await?;
+        charge(&ctx, &tiers, &format!("capture {seller}"), hold).await?;
+        ctx.step(&format!("check {seller}"), |_| tiers.check_address())
+            .await
+            .map_err(|error| ctx.not_executed(error.to_string().into()))?;
+    }
+    Ok(ctx.step("ship", |id| tiers.ship(id)).await.and(Ok(0))?)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_seller_gets_its_own_hold_if_another_one_now_comes_first() {
+    // The first run stops after Bob, so Ann is new in both cases.
+    for sellers in [&["bob"][..], &["bob", "ann"]] {
+        let mut shop = Shop::with_shared_store().await;
+        shop.deploy(move |ctx, tiers| pay_sellers(ctx, tiers, sellers)).await;
+        shop.retry_for(SECOND).await;
+
+        shop.deploy(|ctx, tiers| pay_sellers(ctx, tiers, &["ann", "bob"])).await;
+        shop.assert_finishes(&[1, 2]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -117,22 +131,6 @@ async fn another_version_of_a_method_reads_the_recorded_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_moves_out_of_its_step_does_not_run_again() {
-    for comes_first in [false, true] {
-        let mut shop = changed(&[("order", 5)], &[]).await;
-        shop.deploy(move |ctx, tiers| async move {
-            if comes_first {
-                plain_order(ctx.clone(), tiers.clone()).await?;
-            }
-            let price = ctx.step("order", |_| tiers.price()).await?;
-            if comes_first { Ok(price) } else { plain_order(ctx, tiers).await }
-        })
-        .await;
-        shop.assert_finishes(&[5]).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn only_a_success_can_be_committed_before_the_effect_of_an_earlier_run() {
     let mut shop = changed(&[("charge", 5)], &[]).await;
     let store = shop.cluster.store();
@@ -145,14 +143,4 @@ async fn only_a_success_can_be_committed_before_the_effect_of_an_earlier_run() {
     })
     .await;
     assert_eq!(shop.place().await.unwrap(), 9);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_call_that_moves_to_a_parallel_step_does_not_run_again() {
-    let mut shop = changed(&[("order", 5)], &[]).await;
-    shop.deploy(async |ctx, tiers| {
-        tokio::join!(ctx.step("order", |_| tiers.price()), plain_order(ctx.clone(), tiers.clone())).1
-    })
-    .await;
-    shop.assert_finishes(&[5]).await;
 }

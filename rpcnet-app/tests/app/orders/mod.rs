@@ -31,6 +31,8 @@ trait Backend {
     async fn catalog(&self, bytes: usize) -> rpcnet::Result<String>;
     /// Returns the amount, and a receipt of 2 KB.
     async fn charge(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<(u64, String)>;
+    /// Returns the number of the hold.
+    async fn hold(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
     async fn ship(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<()>;
     #[rpc(idempotent)]
     async fn set_shipped(&self) -> rpcnet::Result<()>;
@@ -42,6 +44,7 @@ trait Backend {
 struct Books {
     reads: u64,
     charges: Vec<u64>,
+    holds: u64,
     parcels: usize,
     can_ship: bool,
 }
@@ -78,6 +81,12 @@ impl Backend for Services {
         self.0.lock().charges.push(cents);
         sleep(SECOND * u32::from(cents >= SLOW)).await;
         Ok((cents, "r".repeat(2000)))
+    }
+
+    async fn hold(&self, _: Uuid, _: u64) -> rpcnet::Result<u64> {
+        let mut books = self.0.lock();
+        books.holds += 1;
+        Ok(books.holds)
     }
 
     async fn ship(&self, ctx: Context, _: Uuid) -> rpcnet::Result<()> {

@@ -43,10 +43,10 @@ pub(super) struct Step {
     position: usize,
     /// The position of the step before it, in the run that has first reached it.
     follows: Option<usize>,
-    /// The sequence number at the start of the run that has first reached it.
-    pub(super) first_run: u64,
-    /// Whether the step was mistaken for the new name of another one.
-    pub(super) is_distinct: bool,
+    /// Release 0.2.4 requires this field and the next. With `is_distinct`, it ignores `first_run`, and gives the step no result of
+    /// another one.
+    first_run: u64,
+    is_distinct: bool,
     pub(super) calls: Vec<Call>,
 }
 
@@ -150,15 +150,15 @@ impl Journal {
         &self.steps
     }
 
-    pub(super) fn find_or_add_step(&mut self, name: &str, first_run: u64, follows: Option<usize>) -> usize {
+    pub(super) fn find_or_add_step(&mut self, name: &str, follows: Option<usize>) -> usize {
         *self.by_name.entry(name.to_owned()).or_insert_with(|| {
             let position = self.steps.len();
             self.steps.push(Step {
                 name: name.to_owned(),
                 position,
                 follows,
-                first_run,
-                is_distinct: false,
+                first_run: 0,
+                is_distinct: true,
                 calls: Vec::new(),
             });
             self.changed.insert(position);
@@ -177,7 +177,7 @@ impl Journal {
         std::iter::successors(next.get(&None), |step| next.get(&Some(**step))).copied().collect()
     }
 
-    pub(super) fn step_mut(&mut self, step: usize) -> &mut Step {
+    fn step_mut(&mut self, step: usize) -> &mut Step {
         self.changed.insert(step);
         &mut self.steps[step]
     }

@@ -83,8 +83,7 @@ impl OpenStep {
         let (context, step) = (self.context.clone(), self.index);
         let write = task::spawn(async move { request_of(&context).save(step).await }.in_current_span());
 
-        write.await.map_err(|_| statuses::request_incomplete("the write of the journal was aborted"))??;
-        self.run().check_results()
+        write.await.map_err(|_| statuses::request_incomplete("the write of the journal was aborted"))?
     }
 
     /// Returns the place of a call in the journal, and its recorded response.
@@ -97,9 +96,7 @@ impl OpenStep {
         let index = run.find_call(self.index, id)?;
         let (name, call) = (run.name_of(self.index), run.journal.call(index));
 
-        if index.step != self.index {
-            steps.warn(name, "a step repeats the call of a step with another name, and counts as renamed");
-        } else if call.id != id && call.response.is_some() {
+        if call.id != id && call.response.is_some() {
             steps.warn(
                 name,
                 "a step has other arguments than in an earlier run, and gets the recorded result",
@@ -180,7 +177,7 @@ impl OpenStep {
         request: &mut Request,
     ) {
         let run = self.run();
-        request.request_id = Some(self.request().steps.key().step_id(run.name_of(index.step)));
+        request.request_id = Some(self.id);
 
         let call = run.journal.call(index);
         if let Some(message) = call

@@ -15,7 +15,7 @@ use super::{
     clock::UnixTime,
     encoding::{RESULTS_BYTES_MAX, SMALL_RESULT_BYTES_MAX},
     journal::{CallId, CallIndex, CallKind, Journal, Message},
-    replay::{Conflict, Replay},
+    replay::Replay,
     statuses,
 };
 use crate::base::{ResponseKind, Status};
@@ -28,10 +28,7 @@ pub(super) struct Run {
     /// Whether an earlier run has left a journal or a log. Most methods that can run again have no steps.
     pub(super) has_earlier_steps: bool,
     replay: Replay,
-    /// The sequence number of the journal at the start of the run.
-    number: u64,
     last_reached: Option<usize>,
-    has_wrong_result: bool,
     provisional: Vec<ProvisionalResult>,
     /// The reads and errors that the journal has got because of a later call, in order.
     inputs: Vec<ProvisionalResult>,
@@ -87,7 +84,6 @@ impl Run {
             journal.steps().iter().flat_map(|step| &step.calls).filter_map(|call| call.response.as_ref());
         Self {
             replay: Replay::new(&journal),
-            number: journal.header.sequence,
             result_bytes: responses.map(Bytes::len).sum(),
             journal,
             logged_only,
@@ -101,7 +97,7 @@ impl Run {
     }
 
     pub(super) fn start_step(&mut self, name: &str, has_committed: bool) -> Result<usize, Status> {
-        let step = self.journal.find_or_add_step(name, self.number, self.last_reached);
+        let step = self.journal.find_or_add_step(name, self.last_reached);
         self.last_reached = Some(step);
 
         if !self.replay.reach(step) {
@@ -178,23 +174,8 @@ impl Run {
 
     /// Returns the place of a call in the journal.
     pub(super) fn find_call(&mut self, step: usize, id: CallId) -> Result<CallIndex, Status> {
-        let status = match self.replay.find_or_add(&mut self.journal, step, id) {
-            Ok(index) => return Ok(index),
-            Err(Conflict::Ambiguous(problem)) => statuses::step_failed(self.name_of(step), problem),
-            Err(Conflict::TakenBy(added)) => {
-                (self.journal.step_mut(added).is_distinct, self.has_wrong_result) = (true, true);
-                let [added, original] = [added, step].map(|step| self.name_of(step));
-                statuses::request_incomplete(&format!(
-                    "the new step {added:?} was mistaken for step {original:?}, which makes an equal call"
-                ))
-            }
-        };
-        Err(self.fail(step, status, None))
-    }
-
-    /// Returns an error if the arguments of a call can depend on the result of another step than the handler has meant.
-    pub(super) fn check_results(&self) -> Result<(), Status> {
-        if self.has_wrong_result { self.check_not_failed() } else { Ok(()) }
+        let found = self.replay.find_or_add(&mut self.journal, step, id);
+        found.map_err(|problem| self.fail(step, statuses::step_failed(self.name_of(step), problem), None))
     }
 
     /// Adds the start of a call that can change data, and the results on which it can depend. Returns the time of its first attempt,
@@ -305,7 +286,7 @@ impl Run {
     /// Returns whether the run has ended before an effect of an earlier run. A step before a reached one was removed instead.
     pub(super) fn has_stopped_early(&self) -> bool {
         let mut unreached =
-            self.journal.order().into_iter().rev().take_while(|step| !self.replay.has_passed(*step));
+            self.journal.order().into_iter().rev().take_while(|step| !self.replay.reached.contains_key(step));
         unreached.any(|step| self.journal.steps()[step].may_have_effect())
     }
 
@@ -324,7 +305,7 @@ impl Run {
     fn provisional_errors(&self, kind: ResponseKind) -> impl Iterator<Item = &StepError> {
         let calls =
             self.provisional.iter().filter(move |result| result.kind == kind).map(|result| result.call);
-        calls.filter_map(|call| self.errors.get(self.replay.moved.get(&call).unwrap_or(&call.step)))
+        calls.filter_map(|call| self.errors.get(&call.step))
     }
 
     fn has_effect_besides(&self, step: usize) -> bool {
