@@ -131,7 +131,7 @@ groups:
         expr: increase(rpc_unfinished_runs_total{job=~"rpcnet.*"}[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.instance }} has left requests unfinished after a step; its log has their ids
+          summary: Node {{ $labels.instance }} has left requests unfinished after a step; its log has their ids and callers, which must retry them
 
       - alert: RpcNetStoreAlmostFull
         # An idle store keeps expired records, which new calls replace.

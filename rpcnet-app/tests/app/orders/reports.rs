@@ -39,7 +39,11 @@ async fn each_unfinished_order_is_in_the_log_the_metrics_and_the_diagnosis() {
     shop.assert_finishes(&[5; 70]).await;
     assert_contains(
         shop.client.why("Checkout").await,
-        &["has left 69 requests to Checkout/place unfinished"],
+        &[
+            "has left 69 requests to Checkout/place unfinished",
+            "original callers",
+            "Do not send them yourself",
+        ],
     );
 }
 

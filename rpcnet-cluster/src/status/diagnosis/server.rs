@@ -110,7 +110,8 @@ pub(in crate::status) fn unfinished_requests(method: &str, count: usize) -> Prob
         format!(
             "has left {count} {requests} to {method} unfinished in the last 10 min, after a step with an effect"
         ),
-        "retry them with their request ids, unless another worker has finished them; its log has each id under `rpcnet::steps`",
+        "let their original callers retry them, unless another worker has finished them; its log has each caller and id under \
+         `rpcnet::steps`. Do not send them yourself: the same id from another identity is a new request, whose steps run again",
     )
 }
 
