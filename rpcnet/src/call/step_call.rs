@@ -25,8 +25,9 @@ pub(crate) type SendCall<'a> = Box<dyn FnOnce(Request) -> CallFuture<'a> + Send 
 
 /// A running step. `idempotency` implements it.
 pub(crate) trait StepInvoker: Send + Sync {
-    /// Replays a call from the journal, or sends and records it.
-    fn invoke(self: Arc<Self>, request: Request, send: SendCall<'_>) -> CallFuture<'_>;
+    /// Replays a call from the journal, or sends and records it. `is_id_generated` is true if the client has chosen its request id.
+    fn invoke(self: Arc<Self>, request: Request, is_id_generated: bool, send: SendCall<'_>)
+    -> CallFuture<'_>;
 
     /// Writes to the journal whether the keyed call of the step is only waiting for a worker.
     fn set_waiting(&self, is_waiting: bool) -> BoxFuture<'_, Result<(), Status>>;

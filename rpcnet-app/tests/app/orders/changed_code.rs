@@ -57,7 +57,7 @@ async fn pay_sellers(ctx: Context, tiers: Tiers, sellers: &[&str]) -> rpcnet::Re
         charge(&ctx, &tiers, &format!("capture {seller}"), hold).await?;
         ctx.step(&format!("check {seller}"), |_| tiers.check_address())
             .await
-            .map_err(|error| ctx.not_executed(error.to_string().into()))?;
+            .map_err(|error| ctx.not_executed(error.to_string()))?;
     }
     Ok(ctx.step("ship", |id| tiers.ship(id)).await.and(Ok(0))?)
 }

@@ -3,6 +3,7 @@
 mod changed_code;
 mod costs;
 mod futures;
+mod mistakes;
 mod outages;
 mod reports;
 
@@ -34,6 +35,12 @@ trait Backend {
     /// Returns the number of the hold.
     async fn hold(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
     async fn ship(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<()>;
+    /// Neither keyed nor idempotent.
+    async fn notify(&self) -> rpcnet::Result<()>;
+    #[rpc(keyed)]
+    async fn tip(&self, cents: u64) -> rpcnet::Result<()>;
+    #[rpc(read)]
+    async fn stock(&self, ctx: Context) -> rpcnet::Result<u64>;
     #[rpc(idempotent)]
     async fn set_shipped(&self) -> rpcnet::Result<()>;
     #[rpc(idempotent)]
@@ -45,6 +52,7 @@ struct Books {
     reads: u64,
     charges: Vec<u64>,
     holds: u64,
+    notices: usize,
     parcels: usize,
     can_ship: bool,
 }
@@ -92,6 +100,19 @@ impl Backend for Services {
     async fn ship(&self, ctx: Context, _: Uuid) -> rpcnet::Result<()> {
         sleep(SECOND / 10).await;
         self.set_shipped().await.map_err(|error| ctx.not_executed(error))
+    }
+
+    async fn notify(&self) -> rpcnet::Result<()> {
+        self.0.lock().notices += 1;
+        Ok(())
+    }
+
+    async fn tip(&self, cents: u64) -> rpcnet::Result<()> {
+        self.charge(ID, cents).await.map(drop)
+    }
+
+    async fn stock(&self, ctx: Context) -> rpcnet::Result<u64> {
+        self.check_address().await.map(|()| 3).map_err(|error| ctx.not_executed(error.into()))
     }
 
     async fn set_shipped(&self) -> rpcnet::Result<()> {

@@ -1,11 +1,11 @@
 //! The methods with which a handler runs its steps.
 
-use std::{future::poll_fn, pin::pin, time::Duration};
+use std::{convert::Infallible, future::poll_fn, pin::pin, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{clock::UnixTime, journal::CallId, open_step::OpenStep, statuses};
+use super::{clock::UnixTime, journal::CallId, made_calls::StepKind, open_step::OpenStep, statuses};
 use crate::{
     base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status, error_text},
     call::{Context, Response, nested_time::NestedCall},
@@ -16,6 +16,9 @@ use crate::{
 const PAUSES: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_millis(300), Duration::from_millis(900)];
 
+/// The time after which a running future is logged. By default, three calls in a row have then passed their deadlines.
+const SLOW_FUTURE_DURATION: Duration = Duration::from_secs(30);
+
 impl Context {
     /// Makes a nested call that takes effect once, however often and on whichever worker this handler runs for its request. The
     /// method of the handler needs `#[rpc(on_unknown = "rerun")]`.
@@ -25,8 +28,10 @@ impl Context {
     /// its caller [marks it](crate::CallOptions::first_sent_at).
     ///
     /// `call` gets the request id of the step, which follows from the caller, method and request id of the handler and from `name`.
-    /// It calls one keyed method with a generated client, or methods with `read` or `idempotent`. A server with authenticated clients
-    /// must list this worker in [`allow_steps`](crate::ServerBuilder::allow_steps). For other work, use [`record_step`](Self::record_step).
+    /// **Another `name` is another step, which runs again.** `call` calls at most one keyed method with a generated client, and methods
+    /// with `read` or `idempotent`. A server with authenticated clients must list this worker in
+    /// [`allow_steps`](crate::ServerBuilder::allow_steps). Each run repeats all other work of `call`, so use
+    /// [`record_step`](Self::record_step) for that.
     ///
     /// ```
     /// # use rpcnet::prelude::*;
@@ -49,7 +54,7 @@ impl Context {
     where
         F: Future<Output = Result<T, CallError<E>>>,
     {
-        let step = OpenStep::start(self, name)?;
+        let step = OpenStep::start(self, name, StepKind::Calls)?;
 
         // Admission control must count the pauses as time in nested calls. It would otherwise lower the limit of the method.
         let _nested = NestedCall::start(None);
@@ -61,16 +66,19 @@ impl Context {
             let calls = step.take_calls();
             let cause = match result {
                 Err(CallError::Status(status) | CallError::OutcomeUnknown(status)) => status,
-                _ if !calls.has_call => {
-                    let problem = "has made no call with a generated client in its own task; use `record_step` for other work";
-                    return Err(step
-                        .run()
-                        .fail(step.index, statuses::step_failed(name, problem), None)
-                        .into());
-                }
                 Err(_) if calls.was_rejected => statuses::marked_error(),
                 _ if calls.lacks_keyed_response => statuses::hidden_failure(),
                 response => {
+                    if !calls.has_call {
+                        step.check_may_be_empty()?;
+                    }
+                    if calls.has_failure() {
+                        step.warn(
+                            "the function of a step has hidden the failure of a call, so a rerun can get another value; use \
+                             `record_step`, which stores the value",
+                        );
+                    }
+
                     let error = response.is_err().then(|| calls.error.unwrap_or_default());
                     step.run().finish_step(step.index, error);
                     return response;
@@ -104,6 +112,9 @@ impl Context {
     /// The future runs again only if no value was stored: after its error, after a crash, or if the results of the request exceed
     /// 1 MiB. It has the same id in each run, so give that to a provider as the idempotency key. **Another `name` has another id.**
     ///
+    /// The first keyed call of a generated client in the future gets that id, as in a [step](Self::step). Further keyed calls keep their
+    /// own ids. They and the calls of plain methods are sent again whenever the future runs again.
+    ///
     /// ```
     /// # use rpcnet::prelude::*;
     /// # async fn post_charge(_: Uuid, _: u64) -> std::io::Result<Option<String>> { Ok(None) }
@@ -122,7 +133,7 @@ impl Context {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, AppError>>,
     {
-        let step = OpenStep::start(self, name)?;
+        let step = OpenStep::start(self, name, StepKind::Future)?;
         let fail = |status, cause| step.run().fail(step.index, status, Some(cause));
         let unreadable = |error| {
             fail(
@@ -140,8 +151,13 @@ impl Context {
             step.run().send(index);
 
             let mut future = pin!(async { run(step.id).await });
-            let value = match (poll_fn(|cx| step.enter(|| future.as_mut().poll(cx))).await, step.take_calls())
-            {
+            let result = tokio::select! {
+                biased;
+                result = poll_fn(|cx| step.enter(|| future.as_mut().poll(cx))) => result,
+                never = warn_if_slow(&step) => match never {},
+            };
+
+            let value = match (result, step.take_calls()) {
                 (Err(error), _) => {
                     let error =
                         Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());
@@ -165,6 +181,13 @@ impl Context {
         step.run().finish_step(step.index, None);
         Ok(value)
     }
+}
+
+/// A future has no deadline, and each retry of its request waits for it. So no other line of the log names a step that hangs.
+async fn warn_if_slow(step: &OpenStep) -> Infallible {
+    tokio::time::sleep(SLOW_FUTURE_DURATION).await;
+    step.warn("a step has run for 30 s, and its request waits for it; give its future a timeout");
+    std::future::pending().await
 }
 
 /// A retry would add to an overload, and a server with an incomplete step has retried it already.

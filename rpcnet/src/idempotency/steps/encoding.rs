@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::journal::{CallId, CallKind, Message};
 use crate::{
-    base::{Executed, MethodId, Reason, ResponseKind, Status},
+    base::{MethodId, ResponseKind},
     call::{Request, Response},
     codec::{Codec, Layout, named_to_json, original_message},
     descriptor::{Idempotency, MethodLayout},
@@ -23,13 +23,13 @@ pub(super) const SMALL_RESULT_BYTES_MAX: usize = 1 << 10;
 /// The maximum size of recorded arguments. An upload must not go to the store too.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
-/// Identifies a call of the request `request_id`. Returns an error if a step must not repeat the call.
-pub(super) fn call_id(request_id: Uuid, request: &Request) -> Result<CallId, Status> {
+/// Identifies a call of the request `request_id`. Returns `None` if the call is not safe to repeat.
+pub(super) fn call_id(request_id: Uuid, request: &Request) -> Option<CallId> {
     let kind = match request.idempotency {
         Idempotency::Read => CallKind::Read,
         other if other.is_idempotent() => CallKind::Idempotent,
         _ if request.request_id.is_some() => CallKind::Keyed,
-        _ => return Err(unrepeatable_call().with_context(&request.name)),
+        _ => return None,
     };
 
     // As in the records of its server, a renamed method keeps its first name.
@@ -42,12 +42,7 @@ pub(super) fn call_id(request_id: Uuid, request: &Request) -> Result<CallId, Sta
     let parts = [caller.as_bytes(), canonical.as_deref().unwrap_or(&message)];
 
     let arguments = parts.into_iter().fold(request_id, |hash, part| Uuid::new_v5(&hash, part));
-    Ok(CallId { kind, method: method.to_bits(), arguments })
-}
-
-pub(super) fn unrepeatable_call() -> Status {
-    let message = "a step can call one keyed method, and methods with `read` or `idempotent`";
-    Status::new(Reason::Unencodable, Executed::No, message)
+    Some(CallId { kind, method: method.to_bits(), arguments })
 }
 
 /// Returns the arguments of a keyed call, unless they are too large.

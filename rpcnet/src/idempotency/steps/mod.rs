@@ -6,7 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `context` | the methods that a handler calls |
-//! | `open_step` | one running step, which sends its calls |
+//! | `open_step`, `made_calls` | one running step, which sends its calls |
 //! | `request` | the start and the end of a run, and its warnings |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
 //! | `run`, `replay` | the decisions of one run, without I/O |
@@ -19,6 +19,7 @@ mod encoding;
 mod journal;
 mod local;
 pub(super) mod log;
+mod made_calls;
 mod open_step;
 mod replay;
 mod request;

@@ -10,6 +10,7 @@ use super::{
     clock::UnixTime,
     encoding,
     journal::{CallId, CallIndex, CallKind},
+    made_calls::{Handling, MadeCalls, StepKind},
     request::RequestWithSteps,
     run::{CallEnd, Run},
     statuses,
@@ -28,27 +29,14 @@ use crate::{
 
 pub(super) struct OpenStep {
     context: Context,
+    kind: StepKind,
     pub(super) index: usize,
     pub(super) id: Uuid,
     calls: Mutex<MadeCalls>,
 }
 
-/// The calls that the function of a step has made since its last start.
-#[derive(Debug, Default)]
-pub(super) struct MadeCalls {
-    pub(super) has_call: bool,
-    has_effect: bool,
-    has_keyed_call: bool,
-    sent_keyed_call: Option<CallIndex>,
-    pub(super) lacks_keyed_response: bool,
-    /// Whether a method has marked its error as not executed.
-    pub(super) was_rejected: bool,
-    /// The last error that a method has returned.
-    pub(super) error: Option<String>,
-}
-
 impl OpenStep {
-    pub(super) fn start(context: &Context, name: &str) -> Result<Arc<Self>, Status> {
+    pub(super) fn start(context: &Context, name: &str, kind: StepKind) -> Result<Arc<Self>, Status> {
         let Some(request) = RequestWithSteps::of_handler(context) else {
             return Err(statuses::step_failed(
                 name,
@@ -58,7 +46,7 @@ impl OpenStep {
 
         let index = request.steps.run.lock().start_step(name, request.has_committed())?;
         let id = request.steps.key().step_id(name);
-        Ok(Arc::new(Self { context: context.clone(), index, id, calls: Mutex::default() }))
+        Ok(Arc::new(Self { context: context.clone(), kind, index, id, calls: Mutex::default() }))
     }
 
     fn request(&self) -> &RequestWithSteps {
@@ -71,7 +59,25 @@ impl OpenStep {
 
     /// Polls the function of the step. With a wrapper of its future, the compiler cannot prove `Send` for some closures of handlers.
     pub(super) fn enter<T>(self: &Arc<Self>, poll: impl FnOnce() -> T) -> T {
+        self.run().handle_poll();
         STEP.sync_scope(Some(self.clone()), || self.context.enter(poll))
+    }
+
+    pub(super) fn warn(&self, message: &'static str) {
+        let name = self.run().name_of(self.index).to_owned();
+        self.request().steps.warn(&name, message);
+    }
+
+    /// Returns an error if the function has made no call, although an earlier attempt has left one without a response.
+    pub(super) fn check_may_be_empty(&self) -> Result<(), Status> {
+        let mut run = self.run();
+        if !run.has_unanswered_effect(self.index) && !run.logged_only.contains(&self.id) {
+            return Ok(());
+        }
+
+        let problem = "has made no call, but its earlier call has no response and may have taken effect";
+        let status = statuses::step_failed(run.name_of(self.index), problem);
+        Err(run.fail(self.index, status, None))
     }
 
     pub(super) fn take_calls(&self) -> MadeCalls {
@@ -112,45 +118,72 @@ impl OpenStep {
         response: &Response,
     ) {
         let recorded = encoding::encode_response(method, response);
+        let recorded = self.run().reserve_room(recorded);
+
+        // The value of a future covers its calls, and a stream is never recorded.
+        let is_covered = self.kind == StepKind::Future && method.is_some();
+        if recorded.is_none() && !is_covered && response.items.is_none() {
+            self.warn(
+                "the journal cannot hold the result of a step, so a rerun runs the step again; keep the results of a request below \
+                 1 MiB, and equal in JSON",
+            );
+        }
         self.run().end_call(index, CallEnd::Responded(response.kind, recorded));
     }
 
-    async fn call(self: &Arc<Self>, mut request: Request, send: SendCall<'_>) -> Result<Response, Status> {
-        let id = self.add_call(&request)?;
-        let method = request.layout;
-
-        let (response, was_rejected) = match self.look_up(id, method)? {
-            (_, Some(recorded)) => (recorded, false),
-            (index, None) => {
-                if id.kind != CallKind::Read {
-                    self.start_effect(index, id, &mut request).await?;
-                }
-                self.send(index, request, send).await?
-            }
+    async fn call(
+        self: &Arc<Self>,
+        request: Request,
+        is_id_generated: bool,
+        send: SendCall<'_>,
+    ) -> Result<Response, Status> {
+        let id = encoding::call_id(self.request().steps.key().request_id, &request);
+        let handling = self.calls.lock().add(self.kind, id, request.request_id);
+        let id = match handling {
+            Handling::Record(id) => id,
+            Handling::PassThrough => return STEP.scope(None, async { send(request).await }).await,
+            Handling::Refuse => return Err(statuses::unrepeatable_call().with_context(&request.name)),
         };
 
+        if id.kind == CallKind::Keyed && !is_id_generated && request.request_id != Some(self.id) {
+            self.warn(
+                "a step calls with another request id than its own, which is replaced; pass the id that its function gets",
+            );
+        }
+
+        let method = request.layout;
+        let result = self.replay_or_send(id, request, send).await;
+
         let mut calls = self.calls.lock();
+        match result {
+            Ok((_, false)) => calls.handle_response(id),
+            _ => calls.handle_failure(id),
+        }
+
+        let (response, was_rejected) = result?;
         calls.was_rejected |= was_rejected;
-        calls.lacks_keyed_response &= was_rejected || id.kind != CallKind::Keyed;
         if response.kind != ResponseKind::Ok {
             calls.error = Some(response.error_text(method));
         }
         Ok(response)
     }
 
-    /// Returns an error if a step must not make the call.
-    fn add_call(&self, request: &Request) -> Result<CallId, Status> {
-        let mut calls = self.calls.lock();
-        calls.has_call = true;
-
-        let id = encoding::call_id(self.request().steps.key().request_id, request)?;
-        if id.kind == CallKind::Keyed {
-            if std::mem::replace(&mut calls.has_keyed_call, true) {
-                return Err(encoding::unrepeatable_call().with_context(&request.name));
-            }
-            calls.lacks_keyed_response = true;
+    /// Returns the same as `send`.
+    async fn replay_or_send(
+        self: &Arc<Self>,
+        id: CallId,
+        mut request: Request,
+        send: SendCall<'_>,
+    ) -> Result<(Response, bool), Status> {
+        let (index, recorded) = self.look_up(id, request.layout)?;
+        if let Some(recorded) = recorded {
+            return Ok((recorded, false));
         }
-        Ok(id)
+
+        if id.kind != CallKind::Read {
+            self.start_effect(index, id, &mut request).await?;
+        }
+        self.send(index, request, send).await
     }
 
     async fn start_effect(&self, index: CallIndex, id: CallId, request: &mut Request) -> Result<(), Status> {
@@ -245,8 +278,13 @@ fn request_of(context: &Context) -> &RequestWithSteps {
 }
 
 impl StepInvoker for OpenStep {
-    fn invoke(self: Arc<Self>, request: Request, send: SendCall<'_>) -> CallFuture<'_> {
-        Box::pin(async move { self.call(request, send).await })
+    fn invoke(
+        self: Arc<Self>,
+        request: Request,
+        is_id_generated: bool,
+        send: SendCall<'_>,
+    ) -> CallFuture<'_> {
+        Box::pin(async move { self.call(request, is_id_generated, send).await })
     }
 
     fn set_waiting(&self, is_waiting: bool) -> BoxFuture<'_, Result<(), Status>> {
@@ -273,11 +311,7 @@ impl Drop for OpenStep {
     fn drop(&mut self) {
         let mut run = self.run();
         if run.is_open(self.index) {
-            run.fail(
-                self.index,
-                statuses::request_incomplete("a step was dropped, as by a timeout or `try_join!`"),
-                None,
-            );
+            run.drop_step(self.index);
         }
     }
 }

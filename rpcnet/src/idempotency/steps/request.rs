@@ -125,7 +125,7 @@ impl Steps {
         !is_finished
     }
 
-    /// Warns that a rerun differs from the earlier runs.
+    /// Warns about a step whose result can differ from the one that its handler expects.
     pub(super) fn warn(&self, step: &str, message: &'static str) {
         if let Some(suppressed) = warning_due(message, step) {
             log!(warn, self, step, suppressed, "{message}");
@@ -151,7 +151,7 @@ impl Steps {
                 && run.reached_steps().len() == 0
                 && run.has_earlier_steps;
 
-        let problem = "the method has failed before a step that an earlier run began";
+        let problem = "the method has failed before a step that an earlier run began (if it uses `try_join!`, use `join!`)";
         match run.ends_with_final_error() {
             _ if !has_stopped_early => Ok(()),
             true => Err(statuses::request_failed(problem)),
@@ -198,7 +198,11 @@ impl RequestWithSteps {
 
     /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
     fn is_final(&self, context: &Context, response: &Response) -> Result<bool, Status> {
-        let run = self.steps.run.lock();
+        let mut run = self.steps.run.lock();
+        if response.kind != ResponseKind::Ok && !context.response_extras().is_not_executed {
+            run.handle_final_error();
+        }
+
         run.check_complete()?;
         if response.kind == ResponseKind::Ok || self.has_committed() {
             return Ok(true);

@@ -29,6 +29,10 @@ pub(super) struct Run {
     pub(super) has_earlier_steps: bool,
     replay: Replay,
     last_reached: Option<usize>,
+    /// The step that has finished last, until another one starts or is polled.
+    just_finished: Option<usize>,
+    /// `Some` if `failure` is that of a step which was dropped directly after the final result of this one.
+    dropped_after: Option<usize>,
     provisional: Vec<ProvisionalResult>,
     /// The reads and errors that the journal has got because of a later call, in order.
     inputs: Vec<ProvisionalResult>,
@@ -70,7 +74,7 @@ struct Effect {
 /// The result of a call that was sent.
 #[derive(Debug)]
 pub(super) enum CallEnd {
-    /// The bytes are missing if the response has no recorded form.
+    /// The bytes come from `reserve_room`.
     Responded(ResponseKind, Option<Bytes>),
     Failed {
         may_have_run: bool,
@@ -99,6 +103,7 @@ impl Run {
     pub(super) fn start_step(&mut self, name: &str, has_committed: bool) -> Result<usize, Status> {
         let step = self.journal.find_or_add_step(name, self.last_reached);
         self.last_reached = Some(step);
+        self.just_finished = None;
 
         if !self.replay.reach(step) {
             self.fail(step, statuses::step_failed(name, "is used twice; give each step its own name"), None);
@@ -153,6 +158,7 @@ impl Run {
     /// `error` is the text of the error that the called method has returned.
     pub(super) fn finish_step(&mut self, step: usize, error: Option<String>) {
         self.replay.finish(&mut self.journal, step);
+        self.just_finished = Some(step);
         if let Some(text) = error {
             self.errors.insert(step, StepError { step, text });
         }
@@ -160,6 +166,44 @@ impl Run {
 
     pub(super) fn is_open(&self, step: usize) -> bool {
         self.replay.is_open(step)
+    }
+
+    pub(super) fn handle_poll(&mut self) {
+        self.just_finished = None;
+    }
+
+    /// Ends the run without a result, because the handler has dropped an open step.
+    pub(super) fn drop_step(&mut self, step: usize) {
+        // A timeout polls its step before it drops it. `try_join!` drops the other steps as soon as one has failed.
+        if self.failure.is_none() {
+            self.dropped_after = self.just_finished.filter(|finished| self.has_final_result(*finished));
+        }
+        self.fail(
+            step,
+            statuses::request_incomplete("a step was dropped, as by a timeout or `try_join!`"),
+            None,
+        );
+    }
+
+    /// Notes that the handler has returned an error that it has not marked as transient. If a recorded result has caused it, and has
+    /// also dropped a step, each retry does the same.
+    pub(super) fn handle_final_error(&mut self) {
+        let (Some(finished), Some((dropped, _))) = (self.dropped_after, &self.failure) else { return };
+
+        let step = dropped.step;
+        let status = statuses::dropped_by_error(self.name_of(step), self.name_of(finished));
+        self.failure = None;
+        self.fail(step, status, None);
+    }
+
+    fn has_final_result(&self, step: usize) -> bool {
+        self.provisional
+            .iter()
+            .all(|result| result.call.step != step || result.kind == ResponseKind::TypedError)
+    }
+
+    pub(super) fn has_unanswered_effect(&self, step: usize) -> bool {
+        self.journal.calls_of(step).any(|(_, call)| call.response.is_none())
     }
 
     /// Ends the run without a result. Returns the status of its first failure.
@@ -202,7 +246,7 @@ impl Run {
             call.message = message.filter(|_| gap_since.is_none());
         }
 
-        let first_sent_at = sent_at.or(gap_since);
+        let first_sent_at = sent_at.into_iter().chain(gap_since).min();
         let effect = self.effects.entry(index).or_insert(Effect {
             inputs: 0,
             first_sent_at,
@@ -226,7 +270,6 @@ impl Run {
                 }
             }
             (CallEnd::Responded(kind, response), CallKind::Read | CallKind::Idempotent) => {
-                let response = self.reserve_room(response);
                 self.provisional.push(ProvisionalResult {
                     call: index,
                     kind,
@@ -235,7 +278,6 @@ impl Run {
                 });
             }
             (CallEnd::Responded(_, response), CallKind::Keyed | CallKind::Future) => {
-                let response = self.reserve_room(response);
                 let call = self.journal.call_mut(index);
                 call.message.take_if(|_| response.is_some());
                 (call.sent_at, call.rejected_at, call.response) =
@@ -244,7 +286,8 @@ impl Run {
         }
     }
 
-    fn reserve_room(&mut self, response: Option<Bytes>) -> Option<Bytes> {
+    /// Returns the response if the journal has room for it.
+    pub(super) fn reserve_room(&mut self, response: Option<Bytes>) -> Option<Bytes> {
         let bytes_max = RESULTS_BYTES_MAX.saturating_sub(self.result_bytes).max(SMALL_RESULT_BYTES_MAX);
         response
             .filter(|response| response.len() <= bytes_max)

@@ -32,6 +32,19 @@ pub(super) fn marked_error() -> Status {
     )
 }
 
+pub(super) fn unrepeatable_call() -> Status {
+    let message = "a step can call one keyed method, and methods with `read` or `idempotent`";
+    Status::new(Reason::Unencodable, Executed::No, message)
+}
+
+/// The error for a step that each run would drop again, because step `finished` always gets the same result.
+pub(super) fn dropped_by_error(name: &str, finished: &str) -> Status {
+    let problem = format!(
+        "was dropped after the result of step {finished:?}, as by `try_join!`; use `join!`, which awaits each step"
+    );
+    step_failed(name, &problem)
+}
+
 pub(super) fn hidden_failure() -> Status {
     Status::new(
         Reason::Unspecified,
@@ -45,9 +58,13 @@ pub(super) fn step_incomplete(name: &str, cause: &Status, has_gap: bool) -> Stat
     let problem = match (cause.reason(), cause.code()) {
         (Reason::RequestIdReused, _) => "has other arguments than in an earlier run, and was not run again",
         (Reason::DedupWindowExceeded, _) if has_gap => {
-            "may have run, but its record is gone, and the journal of the request is incomplete or has passed its `window`"
+            "may have run, but its record is gone, and the journal of the request is incomplete or has passed its `window` (if restarts \
+             and failovers of your stores lose no write, set `lossless=true` in their URLs)"
         }
-        (Reason::DedupWindowExceeded | Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
+        (Reason::DedupWindowExceeded, _) => {
+            "may have run, but its record is gone (if restarts and failovers of its store lose no write, set `lossless=true` in its URL)"
+        }
+        (Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
         (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
         (Reason::UndecodableResponse, _) => "has a response that this version of the service cannot read",
         (Reason::MessageTooLarge, _) => "has a message that is too large; see the log of the worker",

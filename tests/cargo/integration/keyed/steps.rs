@@ -684,10 +684,5 @@ async fn mistakes_are_refused() {
     for shop in [two_calls, not_keyed] {
         assert_incomplete(shop.place(ID).await, Code::FailedPrecondition, "was refused");
     }
-
-    let no_call = checkout(in_memory(), bank.local(in_memory()), |ctx, _| async move {
-        Ok(ctx.step("mail", |_| async { Ok::<_, CallError>(()) }).await?)
-    });
-    assert_incomplete(no_call.place(ID).await, Code::FailedPrecondition, "has made no call");
     assert_eq!(bank.charges(), [1, 2]);
 }
