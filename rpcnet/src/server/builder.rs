@@ -657,6 +657,8 @@ impl ServerBuilder {
     ///
     /// The server runs no new request meanwhile, but answers repeats from its records. A deployment then runs no repeat twice, if the
     /// grace period is longer than [`CacheLimits::window`]. A new process cannot use the address or the store before the end.
+    ///
+    /// It does not save unfinished requests with [steps](crate::Context::step), which need a shared store.
     pub fn replay_until_expiry(mut self, replay: bool) -> Self {
         self.settings.replay_until_expiry = replay;
         self

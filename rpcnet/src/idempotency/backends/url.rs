@@ -65,6 +65,11 @@ impl<'a> StoreUrl<'a> {
         self.set(name, setting, "a whole number in the range of the setting", |text| text.parse().ok())
     }
 
+    /// Sets a value that is `true` or `false`.
+    pub fn set_flag(&mut self, name: &'static str, setting: &mut bool) -> Result<(), String> {
+        self.set_choice(name, setting, [("true", true), ("false", false)])
+    }
+
     /// Sets one of two values by its name.
     pub fn set_choice<T: Copy>(
         &mut self,
@@ -167,6 +172,22 @@ impl<'a> StoreUrl<'a> {
         }
         Ok(())
     }
+}
+
+/// Warns if the last server that has opened a store has another window.
+///
+/// A store has one time up to which records may be gone, and the shortest window advances it. A server cannot rely on its own window
+/// instead, because its earlier version can have written the record with a shorter one.
+pub fn warn_about_other_window(window: Duration, previous: Option<Duration>) {
+    let Some(previous) = previous.filter(|previous| previous.as_millis() != window.as_millis()) else {
+        return;
+    };
+    tracing::warn!(
+        ?window,
+        ?previous,
+        "another worker has opened this store with another `window`: unless this one replaces it, steps and retries that have no \
+         record are refused after the shorter window; give both services the same `window`, or each its own `namespace`"
+    );
 }
 
 fn warn(parameter: &str, problem: &str) {

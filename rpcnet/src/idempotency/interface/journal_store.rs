@@ -34,6 +34,20 @@ pub trait JournalStore: Send + Sync {
     fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
         Box::pin(std::future::ready(Ok(None)))
     }
+
+    /// Returns whether the store may have lost writes since the last one to this journal. To find out, store a value with each write
+    /// that changes with each loss.
+    ///
+    /// With the default, `None`, the server compares [`time_since_loss`](Self::time_since_loss) with the time of the last entry. It
+    /// then misses a loss if its clock is behind that of the writer.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the store is unavailable.
+    fn has_loss_since_write(&self, record: RecordId) -> StoreFuture<'_, Option<bool>> {
+        let _ = record;
+        Box::pin(std::future::ready(Ok(None)))
+    }
 }
 
 /// One write to the journal of a running request.

@@ -27,6 +27,10 @@ impl UnixTime {
         Self(since_epoch.as_micros() as u64)
     }
 
+    pub(super) fn ago(age: Duration) -> Self {
+        Self(Self::now().0.saturating_sub(age.as_micros().try_into().unwrap_or(u64::MAX)))
+    }
+
     pub(super) fn elapsed(self) -> Duration {
         Duration::from_micros(Self::now().0.saturating_sub(self.0))
     }

@@ -21,6 +21,8 @@ pub(super) struct Journal {
     /// In the order in which the runs have first reached them.
     steps: Vec<Step>,
     by_name: BTreeMap<String, usize>,
+    /// The sequence number of the last entry of each step that has one.
+    written_in: BTreeMap<String, u64>,
     /// The steps that the next entry must have.
     changed: BTreeSet<usize>,
     free_indexes: Vec<u16>,
@@ -35,6 +37,13 @@ pub(super) struct Header {
     pub(super) first_run_at: Option<UnixTime>,
     /// From this time on, steps may have run without a write to the journal.
     pub(super) gap_since: Option<UnixTime>,
+    /// Whether the store may have lost entries. The journal then has a gap.
+    #[serde(default)]
+    pub(super) has_loss: bool,
+    /// The sum of `Journal::written_in`. The stored entries give a lower one if the last entry of a step is lost, even if an older
+    /// entry still has its index. Release 0.2.4 omits it.
+    #[serde(default)]
+    sequence_sum: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -115,6 +124,7 @@ impl Journal {
         for (age, entry) in entries.into_iter().enumerate() {
             let count = steps.len();
             for step in entry.steps {
+                journal.written_in.entry(step.name.clone()).or_insert(entry.header.sequence);
                 steps.entry(step.name.clone()).or_insert(step);
             }
 
@@ -129,8 +139,11 @@ impl Journal {
         journal.steps = steps.into_values().collect();
         journal.steps.sort_by_key(|step| step.position);
         journal.by_name = journal.steps.iter().map(|step| step.name.clone()).zip(0..).collect();
-        if !has_all {
-            journal.add_gap(journal.header.first_run_at.unwrap_or(UnixTime::BEFORE_ALL_RECORDS));
+
+        let found_sum = journal.written_in.values().copied().fold(0, u64::wrapping_add);
+        let written_sum = journal.header.sequence_sum.replace(found_sum);
+        if !has_all || written_sum.is_some_and(|sum| sum != found_sum) {
+            journal.add_loss(journal.header.first_run_at.unwrap_or(UnixTime::BEFORE_ALL_RECORDS));
         }
         Ok(journal)
     }
@@ -143,6 +156,22 @@ impl Journal {
     pub(super) fn add_gap(&mut self, since: UnixTime) {
         for time in [&mut self.header.gap_since, &mut self.header.first_run_at] {
             *time = Some(time.map_or(since, |earlier| earlier.min(since)));
+        }
+    }
+
+    /// Notes that entries from this time on may be lost.
+    pub(super) fn add_loss(&mut self, since: UnixTime) {
+        self.header.has_loss = true;
+        self.add_gap(since);
+    }
+
+    /// Moves each rejection to `latest`, if it has a later time.
+    pub(super) fn limit_rejections(&mut self, latest: UnixTime) {
+        for (position, step) in self.steps.iter_mut().enumerate() {
+            for call in step.calls.iter_mut().filter(|call| call.rejected_at > Some(latest)) {
+                call.rejected_at = Some(latest);
+                self.changed.insert(position);
+            }
         }
     }
 
@@ -247,7 +276,13 @@ impl Journal {
         self.header.first_run_at.get_or_insert(now);
 
         let mut steps = Vec::from_iter(steps.into_iter().map(|step| self.steps[step].clone()));
-        steps.iter_mut().for_each(|step| step.calls.retain(Call::is_recorded));
+        let sum = self.header.sequence_sum.get_or_insert(0);
+        for step in &mut steps {
+            step.calls.retain(Call::is_recorded);
+
+            let previous = self.written_in.insert(step.name.clone(), self.header.sequence).unwrap_or(0);
+            *sum = sum.wrapping_add(self.header.sequence).wrapping_sub(previous);
+        }
         Entry { index, header: self.header, steps }
     }
 }
@@ -303,7 +338,35 @@ mod tests {
             Journal::decode(&[stored(&ENTRY.replace(r#""sent_at""#, r#""later":[1],"sent_at""#))]).unwrap();
 
         journal.header.sequence = 0;
-        assert_eq!(journal.single_entry(UnixTime(9)).encode(), stored(ENTRY));
+        let further_fields = r#""gap_since":null,"has_loss":false,"sequence_sum":1"#;
+        let expected = ENTRY.replace(r#""gap_since":null"#, further_fields);
+        assert_eq!(journal.single_entry(UnixTime(9)).encode(), stored(&expected));
+    }
+
+    /// Writes an entry with the step `name`, and returns it.
+    fn write_step(journal: &mut Journal, name: &str) -> Entry {
+        let step = journal.find_or_add_step(name, None);
+        journal.step_mut(step);
+        journal.next_entry(UnixTime(5), None).unwrap()
+    }
+
+    #[test]
+    fn a_lost_write_is_found_although_an_older_entry_has_its_index() {
+        let mut journal = Journal::default();
+        let first_run = ["charge"; 3].map(|name| write_step(&mut journal, name).encode());
+
+        let mut journal = Journal::decode(&first_run).unwrap();
+        let [ship, mail] = ["ship", "mail"].map(|name| write_step(&mut journal, name));
+        let has_loss = |arrived: &[&Entry]| {
+            let mut stored = first_run.clone();
+            for entry in arrived {
+                stored[usize::from(entry.index)] = entry.encode();
+            }
+            Journal::decode(&stored).unwrap().header.has_loss
+        };
+
+        assert!(!has_loss(&[&ship, &mail]));
+        assert!(has_loss(&[&mail]));
     }
 
     #[test]

@@ -19,9 +19,12 @@ use crate::{
     idempotency::{
         interface::{JournalEntry, JournalStore},
         request::{Records, RunningRequest, now, repeat_while_unavailable},
-        values::RequestKey,
+        values::{RequestKey, StoreError},
     },
 };
+
+/// The time by which a store can find a loss later than the store of a step's service in the same database: two health checks.
+const LOSS_DETECTION_DELAY: Duration = Duration::from_secs(2);
 
 /// The places of a request's journal.
 pub(super) struct Storage<'a> {
@@ -54,7 +57,11 @@ impl Storage<'_> {
 
         let mut journal = self.read_journal().await?;
         let gap_since = if journal.exists() {
-            self.has_missed_runs(context, &journal).await?.then_some(journal.header.written_at)
+            if let Some(store) = self.journals() {
+                let checked = self.add_loss(store, &mut journal).await;
+                checked.map_err(|error| self.records.handle_side_error(&error))?;
+            }
+            self.has_missed_runs(context).await?.then_some(journal.header.written_at)
         } else {
             self.start_of_unknown_runs(context, log.as_ref()).await?
         };
@@ -86,17 +93,40 @@ impl Storage<'_> {
         journal.map_err(|_| statuses::request_failed("this release cannot read the journal of the steps"))
     }
 
-    /// Returns whether steps may have run since the last entry of a journal.
-    async fn has_missed_runs(&self, context: &Context, journal: &Journal) -> Result<bool, Status> {
+    /// Gives the journal a gap if its store may have lost entries.
+    async fn add_loss(&self, store: &dyn JournalStore, journal: &mut Journal) -> Result<(), StoreError> {
+        let has_new_loss = store.has_loss_since_write(self.request.record).await?;
+        if has_new_loss == Some(false) && !journal.header.has_loss {
+            return Ok(());
+        }
+
+        let (loss_age, written_at) = (store.time_since_loss().await?, journal.header.written_at);
+        let has_new_loss = has_new_loss.unwrap_or(loss_age.is_some_and(|age| age <= written_at.elapsed()));
+        if has_new_loss {
+            journal.add_loss(written_at);
+        }
+
+        // If this clock is behind that of an earlier worker, a lost call seems to follow the loss, and its server runs it again.
+        let Some(loss_age) = loss_age else { return Ok(()) };
+        let before_loss = UnixTime::ago(loss_age.saturating_add(LOSS_DETECTION_DELAY));
+        if has_new_loss {
+            journal.limit_rejections(before_loss);
+        }
+        if journal.header.has_loss {
+            journal.add_gap(before_loss);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a server that does not write this journal may have run steps since its last entry.
+    async fn has_missed_runs(&self, context: &Context) -> Result<bool, Status> {
         if self.may_have_run_at_other_store(context) {
             return Ok(true);
         }
-        let Some(store) = self.journals() else { return Ok(self.records.is_shared()) };
-
-        let loss_age =
-            store.time_since_loss().await.map_err(|error| self.records.handle_side_error(&error))?;
-        Ok(loss_age.is_some_and(|age| age <= journal.header.written_at.elapsed())
-            || self.log().has_mark().await?)
+        match self.journals() {
+            Some(_) => self.log().has_mark().await,
+            None => Ok(self.records.is_shared()),
+        }
     }
 
     fn may_have_run_at_other_store(&self, context: &Context) -> bool {

@@ -9,7 +9,8 @@ use super::{
     settings::RedisSettings,
 };
 
-/// Returns an error if Redis can evict keys without a TTL. Logs a warning if a crash or a failover can lose records.
+/// Returns an error if Redis can evict keys without a TTL. Logs a warning if a crash or a failover can lose records, or
+/// with `lossless` returns an error.
 pub(super) async fn check_configuration(
     primary: &mut MultiplexedConnection,
     settings: &RedisSettings,
@@ -24,7 +25,25 @@ pub(super) async fn check_configuration(
         ));
     }
 
-    if info.get("aof_enabled") != Some(1) || has_delayed_fsync(primary).await {
+    let delays_writes =
+        info.get("aof_enabled") != Some(1) || has_other_value(primary, "appendfsync", "always").await;
+    if settings.lossless {
+        if delays_writes || has_other_value(primary, "no-appendfsync-on-rewrite", "no").await {
+            return Err(
+                "`lossless=true` is set, but a crash can lose writes: set `appendonly yes`, `appendfsync always` and \
+                 `no-appendfsync-on-rewrite no` in Redis, or remove `lossless`"
+                    .to_owned(),
+            );
+        }
+        if settings.replicas == 0 && has_online_replica(&info) {
+            return Err(
+                "`lossless=true` is set, but a failover can lose writes: set `replicas` to the number of replicas, or remove `lossless`"
+                    .to_owned(),
+            );
+        }
+    }
+
+    if delays_writes {
         tracing::warn!(
             "a crash of Redis can lose records of keyed calls, and repeats that are not marked as retries then run twice: set \
              `appendonly yes` and `appendfsync always`"
@@ -41,11 +60,17 @@ pub(super) async fn check_configuration(
 }
 
 /// Returns false if the setting cannot be read: most hosted services and ACLs deny `CONFIG`.
-async fn has_delayed_fsync(primary: &mut MultiplexedConnection) -> bool {
-    let reply = redis::cmd("CONFIG").arg("GET").arg("appendfsync").query_async(primary).await;
+async fn has_other_value(primary: &mut MultiplexedConnection, name: &str, expected: &str) -> bool {
+    let reply = redis::cmd("CONFIG").arg("GET").arg(name).query_async(primary).await;
     reply.is_ok_and(|settings: std::collections::HashMap<String, String>| {
-        settings.values().any(|value| value != "always")
+        settings.values().any(|value| value != expected)
     })
+}
+
+/// A backup with `redis-cli --rdb` counts as a connected replica too, but is in another state.
+fn has_online_replica(info: &InfoDict) -> bool {
+    let mut replicas = (0..).map_while(|number| info.get::<String>(&format!("slave{number}")));
+    replicas.any(|replica| replica.contains("state=online"))
 }
 
 /// Logs each loss of data once.
@@ -81,7 +106,9 @@ impl LossLog {
             Some("empty") => {
                 "Redis has lost the store: it was flushed, has restarted without its data, or has evicted keys"
             }
-            _ => "Redis has restarted or failed over",
+            _ => {
+                "Redis has restarted or failed over; if that loses no write, set `lossless=true` in the URL of the store"
+            }
         };
         tracing::warn!(
             cause,

@@ -58,6 +58,22 @@ impl JournalStore for RecordScript {
             }
         })
     }
+
+    fn has_loss_since_write(&self, record: RecordId) -> StoreFuture<'_, Option<bool>> {
+        Box::pin(async move {
+            if runs_unrecorded(self) {
+                return Ok(Some(true));
+            }
+
+            let reply = self.invoke("has_loss_since_write", Some(record), &[]).await?;
+            match reply_text(&reply, 0) {
+                Some("lost") => Ok(Some(true)),
+                Some("complete") => Ok(Some(false)),
+                Some("unmarked") => Ok(None),
+                _ => Err(StoreError::UnknownFormat),
+            }
+        })
+    }
 }
 
 /// With this setting, any server can have run a step without writing to its journal.

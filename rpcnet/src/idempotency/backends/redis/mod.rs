@@ -35,7 +35,7 @@ use self::{
     script::{Operation, RecordScript, hex},
     settings::millis,
 };
-use super::url::StoreUrl;
+use super::url::{StoreUrl, warn_about_other_window};
 use crate::idempotency::{
     interface::{Claim, ClaimResult, JournalStore, RecordState, RecordStore, StoreFuture},
     values::{HashSecret, KeyedCallStats, RecordId, RequestOutcome, StoreError, unknown_version_cause},
@@ -58,7 +58,7 @@ use crate::idempotency::{
 ///
 /// Redis can also lose records. The store detects each event that can cause this, logs it, and rejects the retries of earlier calls
 /// that have no record with `DedupWindowExceeded`, unless the method has `on_unknown = "rerun"`. **A repeat that is not marked as
-/// a retry runs again if its record was lost.**
+/// a retry runs again if its record was lost.** With [`RedisSettings::lossless`], restarts and failovers do not count as losses.
 ///
 /// | event | consequence |
 /// |---|---|
@@ -140,7 +140,8 @@ impl RedisStore {
     }
 
     /// Rejects retries of calls that were first sent before now and have no record. **Call this once after you have restored
-    /// keys into a running Redis**, before a server uses the store. The store itself detects a restart from a backup.
+    /// keys into a running Redis**, before a server uses the store. The store itself detects a restart from a backup, except with
+    /// [`RedisSettings::lossless`].
     ///
     /// The backup lacks the records of the calls that ran after it was made. Without this step, a retry of such a call would run
     /// again. With it, the retry gets [`DedupWindowExceeded`](crate::Reason::DedupWindowExceeded), unless the method has
@@ -209,7 +210,9 @@ impl RedisInner {
                 "Redis does not allow `INFO` in scripts: lost records are not detected, and retries can then run twice"
             );
         }
-        self.loss_log.report(&reply, 3);
+        let previous_window = reply_number(&reply, 3).ok().map(Duration::from_millis);
+        warn_about_other_window(Duration::from_millis(millis(self.settings.limits.window)), previous_window);
+        self.loss_log.report(&reply, 4);
         Ok(())
     }
 
@@ -248,7 +251,7 @@ impl RedisInner {
         let mut may_be_recorded = false;
         let error = match self.send_claim(claim, token, &mut may_be_recorded).await {
             Ok(reply) => {
-                let checked = self.check_claim_reply(claim, &reply).await;
+                let checked = self.check_claim_reply(claim, &reply);
                 return checked
                     .inspect_err(|_| self.lost_claims.release_later(&self.script, claim.record, token));
             }
@@ -275,12 +278,31 @@ impl RedisInner {
         }
         self.lost_claims.release(&self.script, claim.record).await?;
 
+        let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
+        let reply = self.run_claim(claim, token, &age, may_be_recorded).await?;
+        if reply_text(&reply, 0) != Some("needs_time") {
+            return Ok(reply);
+        }
+
+        // The retry has no record, and Redis must check its exact age before it writes one. If this server stopped before it had
+        // removed such a record, the request would count as interrupted, and run again.
+        let age = self.first_attempt_age(claim).unwrap_or_default();
+        let sent_at = reply_number(&reply, 1)?.saturating_sub(age);
+        self.run_claim(claim, token, &format!("@{sent_at}"), may_be_recorded).await
+    }
+
+    async fn run_claim(
+        &self,
+        claim: &Claim,
+        token: Uuid,
+        first_attempt: &str,
+        may_be_recorded: &mut bool,
+    ) -> Result<Vec<Value>, StoreError> {
         let secret = self.secret_of(claim)?;
         let token = token.simple().to_string();
         let fingerprint = hex(claim.fingerprint.to_bits());
         let value_fingerprint = hex(claim.value_fingerprint.to_bits());
         let caller = script::caller_argument(claim.caller);
-        let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
         let rerun: &[u8] = match (claim.rerun_on_unknown, claim.defers_takeover) {
             (false, _) => b"0",
             (true, false) => b"1",
@@ -294,7 +316,7 @@ impl RedisInner {
         let mut arguments = vec![
             caller.as_bytes(),
             fingerprint.as_bytes(),
-            age.as_bytes(),
+            first_attempt.as_bytes(),
             rerun,
             token.as_bytes(),
             former_fingerprint.as_bytes(),
@@ -339,9 +361,9 @@ impl RedisInner {
         }))
     }
 
-    /// Checks the age of a retry that Redis has accepted as new. The age that Redis got lacks the time that the command
-    /// was in transit.
-    async fn check_claim_reply(&self, claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
+    /// Returns the result of a claim. For a retry that may run again, the age that Redis got lacks the time that the command was in
+    /// transit, so it is checked again.
+    fn check_claim_reply(&self, claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
         let result = parse_claim_result(claim, reply)?;
         if result == ClaimResult::MaybeForgotten {
             self.loss_log.report(reply, 1);
@@ -349,14 +371,8 @@ impl RedisInner {
 
         let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(result) };
         let complete_for = reply_number(reply, 3)?;
-        if self.first_attempt_age(claim).is_none_or(|age| age < complete_for) {
-            return Ok(result);
-        }
-        if claim.rerun_on_unknown {
-            return Ok(ClaimResult::Run { fence, is_rerun: true });
-        }
-        self.finish(claim.record, fence, &RequestOutcome::NotExecuted).await?;
-        Ok(ClaimResult::MaybeForgotten)
+        let is_old = self.first_attempt_age(claim).is_some_and(|age| age >= complete_for);
+        Ok(ClaimResult::Run { fence, is_rerun: is_old && claim.rerun_on_unknown })
     }
 
     async fn finish(&self, record: RecordId, fence: u64, outcome: &RequestOutcome) -> Result<(), StoreError> {

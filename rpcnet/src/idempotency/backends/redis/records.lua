@@ -3,14 +3,15 @@
 -- All keys start with the prefix in KEYS[1]:
 --   meta          hash: secret, fence (the last one given out), entries (number of records), bytes (of all responses), clock
 --                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
---                 format; 1 if it is missing), history, evictions and evicts (see `detect_loss`), lost_at and loss (the time
---                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster (the last one that started).
+--                 format; 1 if it is missing), history, process, evictions and evicts (see `detect_loss`), lost_at and loss (the time
+--                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster and window (of the last server that started).
 --                 For `room`: stat_entries and stat_bytes (all results ever recorded), stat_discarded (the latest end time of
 --                 all discarded responses), stat_largest (the caller with the most records, among those that still add some).
---                 For `time_since_loss`: stat_restored
+--                 For `time_since_loss`: stat_restored. For `fits_above_maxmemory`: entries_limit
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
---                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal), k (its rollback record)
+--                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal), k (its rollback record),
+--                 l (the `loss_mark` at its last write), m (its length; release 0.2.4 writes neither)
 --   running       sorted set: running records by the time at which their lease expires
 --   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. Earlier releases
 --                 write the end time, and delete a record when their window has passed since this score
@@ -25,13 +26,16 @@ local secret, test_time, window, lease = ARGV[2], ARGV[3], tonumber(ARGV[4]), to
 local entries_max, caller_entries_max = tonumber(ARGV[6]), tonumber(ARGV[7])
 local bytes_max, caller_bytes_max = tonumber(ARGV[8]), tonumber(ARGV[9])
 local response_bytes_max, best_effort = tonumber(ARGV[10]), ARGV[11] == '1'
-local id, caller_entries_min, replicas = ARGV[12], tonumber(ARGV[#ARGV - 1]), tonumber(ARGV[#ARGV])
+local id, is_lossless = ARGV[12], ARGV[#ARGV - 2] == '1'
+local caller_entries_min, replicas = tonumber(ARGV[#ARGV - 1]), tonumber(ARGV[#ARGV])
 
 local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
 local EXPIRED_PER_CHECK_MAX = 256
 local OPEN_PERCENT = 80
 local RESERVED_STEPS, RESERVE_FACTOR_MAX = 8, 2
+-- The records of steps that Redis accepts above `maxmemory`. They take about 8 MB, plus their responses.
+local STEPS_ABOVE_MAXMEMORY_MAX = 10000
 local DEFAULT_WINDOW = 300000
 -- Longer than TCP tries to deliver the last bytes of a closed connection.
 local RELEASED_DURATION = 900000
@@ -78,13 +82,24 @@ local function read(fingerprint, value_fingerprint)
     return { 'outcome_unknown' }
 end
 
+-- Returns the fields of the entries of a journal, in order. After a loss, some can be missing.
+local function journal_fields(record)
+    local fields, index = {}, 0
+    local length = tonumber(redis.call('HGET', key('r:' .. record), 'm')) or 0
+    while true do
+        if redis.call('HSTRLEN', key('r:' .. record), 'j' .. index) > 0 then
+            table.insert(fields, 'j' .. index)
+        elseif index >= length then
+            return fields
+        end
+        index = index + 1
+    end
+end
+
 local function read_journal()
     local reply = { 'journal' }
-    while true do
-        local entry = redis.call('HGET', key('r:' .. id), 'j' .. (#reply - 1))
-        if not entry then return reply end
-        table.insert(reply, entry)
-    end
+    for _, field in ipairs(journal_fields(id)) do table.insert(reply, redis.call('HGET', key('r:' .. id), field)) end
+    return reply
 end
 
 -- All other operations write.
@@ -107,7 +122,7 @@ if replicas > 0 then
 end
 
 -- Above `maxmemory`, Redis refuses a write that needs memory only if it is the first write of a script. The script then starts with
--- a deletion, and adds no record. It can still replay, finish and expire the existing ones.
+-- a deletion, and adds only the records of steps. It can still replay, finish and expire the existing ones.
 local first_write = redis.pcall('HSET', meta, 'clock', integer(now), 'version', FORMAT_VERSION)
 local is_out_of_memory = type(first_write) == 'table'
 if is_out_of_memory then
@@ -182,30 +197,38 @@ local function record_loss(cause)
     redis.call('HSET', meta, 'lost_at', integer(now), 'loss', cause)
 end
 
+local function doubt_former_primary() redis.call('HSET', meta, 'doubt_until', integer(now + FAILOVER_DURATION)) end
+
 -- Compares the state of Redis with that at the last check. Redis starts a new replication history at each start and each promotion,
 -- which are the moments at which it can lose its last writes. Returns the history, if Redis shows it, and whether it began with a
 -- promotion.
 local function detect_loss()
     local replication = info('replication')
     local history = string.match(replication, 'master_replid:(%x+)') or ''
+    local process = string.match(info('server'), 'run_id:(%x+)') or ''
     local is_promoted = string.find(replication, 'master_replid2:0*[1-9a-f]') ~= nil
     local evictions = string.match(info('stats'), 'evicted_keys:(%d+)') or ''
-    local last = redis.call('HMGET', meta, 'history', 'evictions', 'evicts')
+    local last = redis.call('HMGET', meta, 'history', 'evictions', 'evicts', 'process')
 
     -- The other policies evict only keys with a TTL, which the store does not set.
     local policy = string.match(info('memory'), 'maxmemory_policy:([%w-]+)')
     local evicts = policy ~= nil and policy ~= 'noeviction' and not string.find(policy, '^volatile')
     if evicts then redis.call('HSET', meta, 'evicts', 1) elseif last[3] then redis.call('HDEL', meta, 'evicts') end
-    if last[1] == history and last[2] == evictions then return history, is_promoted end
+    if last[1] == history and last[2] == evictions and last[4] == process then return history, is_promoted end
 
-    if last[1] == history then
-        if evicts or last[3] or not policy then record_loss('eviction') end
+    -- A running primary also starts a history when it creates or frees its backlog, as for `redis-cli --rdb` or a first replica.
+    local has_restarted = last[1] ~= history and (is_promoted or process == '' or last[4] ~= process)
     -- The first server of this release finds no earlier state. Later, the data must be from before its start.
-    elseif last[1] or (header[1] and operation ~= 'open') then
+    local has_earlier_data = last[1] or (header[1] and operation ~= 'open')
+
+    if has_restarted and has_earlier_data and not is_lossless then
         record_loss('restart')
-        if is_promoted then redis.call('HSET', meta, 'doubt_until', integer(now + FAILOVER_DURATION)) end
+        if is_promoted then doubt_former_primary() end
+    -- The count starts again with the process, so it does not show the last evictions before a restart.
+    elseif last[1] and (has_restarted or last[2] ~= evictions) and (evicts or last[3] or not policy) then
+        record_loss('eviction')
     end
-    redis.call('HSET', meta, 'history', history, 'evictions', evictions)
+    redis.call('HSET', meta, 'history', history, 'evictions', evictions, 'process', process)
     return history, is_promoted
 end
 
@@ -223,7 +246,7 @@ if not header[1] then
 
     -- The store can exist on a former primary, which had not replicated it yet.
     local _, is_promoted = detect_loss()
-    if is_promoted then redis.call('HSET', meta, 'doubt_until', integer(now + FAILOVER_DURATION)) end
+    if is_promoted and not is_lossless then doubt_former_primary() end
 end
 
 local function add_entries(caller, change)
@@ -260,9 +283,11 @@ local function delete_rollback_record(record)
 end
 
 local function delete_journal(record)
-    local index = 0
-    while redis.call('HDEL', key('r:' .. record), 'j' .. index) == 1 do index = index + 1 end
-    if index == 0 then return end
+    local fields = journal_fields(record)
+    if #fields == 0 then return end
+
+    for _, field in ipairs(fields) do redis.call('HDEL', key('r:' .. record), field) end
+    redis.call('HDEL', key('r:' .. record), 'l', 'm')
 
     -- The steps of a rerun can have used its reserve, and their records stay for a window.
     local rollback_record, is_rerun = unpack(redis.call('HMGET', key('r:' .. record), 'k', 'g'))
@@ -428,6 +453,17 @@ local function fits_into_reserve(caller)
     return reserve > 0 and entries - reserve < entries_max and count - reserve < share_of(count)
 end
 
+-- Returns whether a step may add its record above `maxmemory`. Journals can be what fills Redis, also those of another namespace, and
+-- they stay until their steps have run.
+local function fits_above_maxmemory()
+    local limit = tonumber(redis.call('HGET', meta, 'entries_limit'))
+    if not limit then
+        limit = entries + STEPS_ABOVE_MAXMEMORY_MAX
+        redis.call('HSET', meta, 'entries_limit', integer(limit))
+    end
+    return entries < limit
+end
+
 -- Returns nil if there is room for another record. See `CacheLimits::eviction_for`.
 local function make_room(caller)
     local is_automatic = caller_entries_min < caller_entries_max
@@ -463,8 +499,9 @@ local function is_released(token)
 end
 
 -- `rerun` is 0 if a request with an unknown outcome must not run, 1 if it may, and 2 if it may run only without a record.
+-- For a retry, `first_attempt` is its age, which lacks the time that the command was in transit, or `@` and its time by this clock.
 -- The further arguments are the ids that release 2b7d8f3 can have given to the record.
-local function claim(caller, fingerprint, first_attempt_age, rerun, token, former_fingerprint, value_fingerprint, ...)
+local function claim(caller, fingerprint, first_attempt, rerun, token, former_fingerprint, value_fingerprint, ...)
     -- The command was delayed, and its server no longer waits for the reply.
     if is_released(token) then return { 'released' } end
 
@@ -501,13 +538,19 @@ local function claim(caller, fingerprint, first_attempt_age, rerun, token, forme
         if former[1] then return { 'former_record', former[2] or '', integer(index - 1) } end
     end
 
-    if first_attempt_age ~= '' then detect_loss() end
-    local may_have_run = first_attempt_age ~= '' and now - tonumber(first_attempt_age) <= forgotten
+    local age, sent_at = tonumber(first_attempt), tonumber(string.match(first_attempt, '^@(.+)') or '')
+    if first_attempt ~= '' then detect_loss() end
+    local may_have_run = first_attempt ~= '' and (sent_at or now - age) <= forgotten
     if may_have_run and rerun == '0' then return { 'maybe_forgotten', recent_loss() } end
-    if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
+    if age and rerun == '0' then return { 'needs_time', integer(now) } end
+
+    local is_step = operation == 'claim_step'
+    if is_out_of_memory and not (is_step and fits_above_maxmemory()) then
+        return { 'out_of_memory', has_freed_memory and '1' or '0' }
+    end
 
     local full = make_room(caller)
-    if full and not (operation == 'claim_step' and fits_into_reserve(caller)) then return full end
+    if full and not (is_step and fits_into_reserve(caller)) then return full end
     add_entries(caller, 1)
     return set_running(caller, token, may_have_run and '1' or '0', fingerprint_fields(fingerprint, value_fingerprint))
 end
@@ -523,11 +566,19 @@ local function write_rollback_record(record, fingerprint, caller, response)
     if redis.call('HGET', key('r:' .. id), 's') then redis.call('HSET', key('r:' .. id), 'k', record) end
 end
 
+-- Returns a text that changes with each loss, or nil while a former primary can still accept writes. A counter would not do, because
+-- a loss can undo its last step.
+local function loss_mark()
+    local times = redis.call('HMGET', meta, 'lost_at', 'doubt_until', 'stat_restored')
+    if now < (tonumber(times[2]) or 0) then return nil end
+    return (times[1] or '') .. ':' .. (times[2] or '') .. ':' .. (times[3] or '')
+end
+
 local function write_journal(fence, index, entry, rollback_record, ...)
-    local row = redis.call('HMGET', key('r:' .. id), 's', 'n')
+    local row = redis.call('HMGET', key('r:' .. id), 's', 'n', 'm')
     if row[2] ~= fence or row[1] == RESPONDED or row[1] == RESPONSE_DISCARDED then return { 'fenced' } end
 
-    redis.call('HSET', key('r:' .. id), 'j' .. index, entry)
+    redis.call('HSET', key('r:' .. id), 'j' .. index, entry, 'l', loss_mark() or '', 'm', integer(math.max(row[3] or 0, index + 1)))
     redis.call('ZADD', key('journals'), integer(now + window), id)
     if rollback_record ~= '' then write_rollback_record(rollback_record, ...) end
     return { 'written' }
@@ -589,9 +640,19 @@ local function time_since_loss()
     return latest > 0 and { 'lost', integer(math.max(now - latest - 1, 0)) } or { 'complete' }
 end
 
+-- Release 0.2.4 writes journals without a mark.
+local function has_loss_since_write()
+    detect_loss()
+    local mark = redis.call('HGET', key('r:' .. id), 'l')
+    if not mark then return { 'unmarked' } end
+    return { mark == loss_mark() and 'complete' or 'lost' }
+end
+
 local function open()
     local shows_history = detect_loss() ~= ''
-    return { 'opened', redis.call('HGET', meta, 'secret'), shows_history and '1' or '0', recent_loss() }
+    local previous_window = redis.call('HGET', meta, 'window') or ''
+    redis.call('HSET', meta, 'window', integer(window))
+    return { 'opened', redis.call('HGET', meta, 'secret'), shows_history and '1' or '0', previous_window, recent_loss() }
 end
 
 local function replace_cluster(name)
@@ -612,7 +673,8 @@ end
 local function check(history_of_server)
     local history, is_promoted = detect_loss()
     -- This server may have written to the former primary until now, however long ago the promotion was.
-    if is_promoted and history_of_server ~= '' and history_of_server ~= history then mark_restored() end
+    local has_changed = history_of_server ~= '' and history_of_server ~= history
+    if is_promoted and has_changed and not is_lossless then mark_restored() end
     local has_freed_memory = expire_records(EXPIRED_PER_CHECK_MAX)
 
     -- The total is wrong if Redis has evicted `meta` or one of the sets.
@@ -624,6 +686,8 @@ local function check(history_of_server)
     for _, record in ipairs(due('journals', now, EXPIRED_PER_CHECK_MAX)) do redis.call('ZREM', key('journals'), record) end
 
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
+    redis.call('HDEL', meta, 'entries_limit')
+
     local lost_at, cause = recent_loss()
     local can_evict = redis.call('HGET', meta, 'evicts') and not string.find(info('memory'), '\nmaxmemory:0\r')
     local complete_for = integer(now - math.max(forgotten, redis.call('HGET', meta, 'stat_discarded') or 0))
@@ -646,6 +710,7 @@ end
 local operations = {
     claim = claim, claim_step = claim, finish = finish, write_journal = write_journal, time_since_loss = time_since_loss, renew = renew,
     release = release, check = check, cluster = replace_cluster, restored = mark_restored, index = index_anonymous, open = open,
+    has_loss_since_write = has_loss_since_write,
 }
 
 -- Runs several claims and finishes. Each has its name, its record, the number of its arguments, and those. An error fails only its own
@@ -666,7 +731,7 @@ end
 if not operations[operation] then return { 'unknown_operation' } end
 
 -- Redis keeps the writes of a script that fails, so the totals must cover them too.
-local has_succeeded, reply = pcall(operations[operation], unpack(ARGV, 13, #ARGV - 2))
+local has_succeeded, reply = pcall(operations[operation], unpack(ARGV, 13, #ARGV - 3))
 write_totals()
 if not has_succeeded then error(reply, 0) end
 return reply

@@ -111,7 +111,7 @@ impl RecordScript {
     }
 
     fn invocation(&self, operation: &Operation<'_>) -> ScriptInvocation<'_> {
-        let RedisSettings { prefix, limits, lease, replicas, .. } = &self.settings;
+        let RedisSettings { prefix, limits, lease, replicas, lossless, .. } = &self.settings;
 
         // This key never exists. While Redis Cluster moves the slot, the primary therefore refuses the script, instead of running
         // it with a part of the records.
@@ -128,7 +128,7 @@ impl RecordScript {
         for argument in operation.arguments {
             script.arg(*argument);
         }
-        script.arg(limits.caller_entries_max(usize::MAX)).arg(replicas);
+        script.arg(u8::from(*lossless)).arg(limits.caller_entries_max(usize::MAX)).arg(replicas);
         script
     }
 

@@ -20,6 +20,7 @@ use crate::idempotency::{
 /// | [`timeout`](Self::timeout) | 1 s | a call should not wait long for a Redis that does not respond |
 /// | [`finish_timeout`](Self::finish_timeout) | 3 s | enough for a restart of Redis, and the response still arrives within the default deadline |
 /// | [`replicas`](Self::replicas) | 0 | a single Redis has none |
+/// | [`lossless`](Self::lossless) | `false` | the store cannot tell a clean restart from a start with an older file |
 /// | [`when_unavailable`](Self::when_unavailable) | [`Reject`](WhenUnavailable::Reject) | a request that may have run before must not run again |
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -45,6 +46,13 @@ pub struct RedisSettings {
     /// The number of replicas that must confirm each operation. If it covers all replicas, including those that cannot be
     /// promoted, a failover loses no record. Redis counts as unavailable while fewer are online.
     pub replicas: usize,
+    /// Declares that a restart or a failover of Redis loses no write, so that open requests with steps and marked retries continue
+    /// after it. Flushes and evictions still count as losses.
+    ///
+    /// **After a start from a backup, or a failover to a replica that lags, call [`mark_restored`](super::RedisStore::mark_restored)
+    /// before a server uses the store.** A request can otherwise run twice. The connection fails if Redis shows settings that can lose
+    /// writes.
+    pub lossless: bool,
     /// For TLS: a PEM file with the certificates that Redis is verified against. The default is those of the system.
     pub tls_roots: Option<PathBuf>,
     /// For TLS: the PEM files with the certificate chain and the private key of this client, if Redis requires a certificate.
@@ -72,6 +80,7 @@ impl RedisSettings {
         url.set_duration("timeout", &mut self.timeout)?;
         url.set_duration("finish_timeout", &mut self.finish_timeout)?;
         url.set_number("replicas", &mut self.replicas)?;
+        url.set_flag("lossless", &mut self.lossless)?;
 
         let choices =
             [("reject", WhenUnavailable::Reject), ("run_unrecorded", WhenUnavailable::RunUnrecorded)];
@@ -105,6 +114,7 @@ impl Default for RedisSettings {
             when_unavailable: WhenUnavailable::default(),
             finish_timeout: FINISH_TIMEOUT_DEFAULT,
             replicas: 0,
+            lossless: false,
             tls_roots: None,
             tls_certificate_and_key: None,
         }
