@@ -37,6 +37,8 @@ pub(crate) enum DatabaseError {
     NoPrimary(Vec<Self>),
     #[error("PostgreSQL did not respond within {0:?} (setting: timeout)")]
     Timeout(Duration),
+    #[error("`lossless=true` is set, but {0}, or remove `lossless`")]
+    NotLossless(&'static str),
     #[error("PostgreSQL sent an unexpected response")]
     Protocol,
     #[error(

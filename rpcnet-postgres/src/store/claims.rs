@@ -44,6 +44,15 @@ pub(super) struct ClaimArguments {
     permits_rerun: bool,
 }
 
+/// What the transaction of a retry does with a record that it has created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewRecord {
+    Keep,
+    Remove,
+    /// Keeps it if the store has all records since this time, in Unix microseconds by the clock of the database.
+    KeepIfCompleteSince(i64),
+}
+
 struct Outcome {
     /// `None` if the claim must be sent alone.
     row: Option<Result<PgRow, DatabaseError>>,
@@ -73,14 +82,34 @@ impl Claims {
         Arc::new(Self { database, settings, secret, batches: Batches::default(), running: Mutex::new(()) })
     }
 
-    /// Sends a claim in its own transaction. Its row has the value of the condition `has_failed_over`.
-    pub(super) async fn send_alone(
+    /// Sends the claim of a retry in its own transaction. Its row also has `is_kept` for a new record, the clock of the database in
+    /// `now_micros`, and the value of the condition `has_failed_over`.
+    pub(super) async fn send_retry(
         &self,
         claim: ClaimArguments,
         has_failed_over: &str,
+        new_record: NewRecord,
         may_have_run: &mut bool,
     ) -> Result<PgRow, DatabaseError> {
-        self.send(&[claim], has_failed_over, may_have_run).await.and_then(last_row)
+        let Database { connections, schema, timeout } = &self.database;
+        let is_kept = match new_record {
+            NewRecord::Keep => "true".to_owned(),
+            NewRecord::Remove => "false".to_owned(),
+            NewRecord::KeepIfCompleteSince(micros) => {
+                format!("NOT has_failed_over AND now_micros - complete_for_micros < {micros}")
+            }
+        };
+
+        let query = format!(
+            "WITH claimed AS ({}), \
+             timed AS (SELECT *, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now_micros FROM claimed) \
+             SELECT *, {is_kept} AS is_kept, CASE WHEN result = 'run' AND NOT ({is_kept}) \
+                 THEN {schema}.release(ARRAY[{}]::uuid[], ARRAY[{}]::bigint[]) IS NULL END FROM timed",
+            self.query(&[claim], has_failed_over),
+            uuid(claim.record.to_bits()),
+            claim.token,
+        );
+        connections.run_tracked(&query, *timeout, may_have_run).await.and_then(last_row)
     }
 
     /// Sends the claim of a first attempt. `may_have_run` is also set if the future is dropped.
@@ -99,8 +128,8 @@ impl Claims {
         if let Some(row) = outcome.row {
             return row;
         }
-        let alone = timeout_at(deadline, self.send_alone(claim, "false", may_have_run));
-        alone.await.unwrap_or(Err(DatabaseError::Timeout(self.database.timeout)))
+        let alone = timeout_at(deadline, self.send(&[claim], may_have_run)).await;
+        alone.unwrap_or(Err(DatabaseError::Timeout(self.database.timeout))).and_then(last_row)
     }
 
     async fn run_batch(self: Arc<Self>, batch: Batch<ClaimArguments, Outcome>) {
@@ -115,7 +144,7 @@ impl Claims {
         let (claims, senders): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
 
         let mut may_have_run = false;
-        let mut rows = self.send(&claims, "false", &mut may_have_run).await;
+        let mut rows = self.send(&claims, &mut may_have_run).await;
         drop(running);
 
         for sender in senders.into_iter().rev() {
@@ -130,14 +159,28 @@ impl Claims {
         }
     }
 
-    /// Runs claims in one transaction. Its last rows are their results.
+    /// Runs the claims of first attempts in one transaction. Its last rows are their results.
     async fn send(
         &self,
         claims: &[ClaimArguments],
-        has_failed_over: &str,
         may_have_run: &mut bool,
     ) -> Result<Vec<PgRow>, DatabaseError> {
-        let Database { connections, schema, timeout } = &self.database;
+        let Database { connections, timeout, .. } = &self.database;
+
+        let mut query = self.query(claims, "false");
+        if claims.len() > 1 {
+            // The last statement has no such timeout. If that expired just before the commit, it would end the wait for the standby.
+            let millis = (*timeout / BATCH_TIMEOUT_DIVISOR).as_millis().max(1);
+            query = format!(
+                "SET LOCAL statement_timeout = {millis}; {query}; SET LOCAL statement_timeout TO DEFAULT; SELECT WHERE false"
+            );
+        }
+        connections.run_tracked(&query, *timeout, may_have_run).await
+    }
+
+    /// Returns the query that has one row per claim.
+    fn query(&self, claims: &[ClaimArguments], has_failed_over: &str) -> String {
+        let schema = &self.database.schema;
         let (secret, [lease, window]) =
             (uuid(self.secret), [self.settings.lease, self.settings.window].map(interval));
         let call =
@@ -160,15 +203,6 @@ impl Claims {
         let skips_flush = !self.settings.flush_claims && claims.iter().all(|claim| claim.permits_rerun);
         let set_flush = if skips_flush { ", set_config('synchronous_commit', 'off', true)" } else { "" };
 
-        let mut query =
-            format!("SELECT claimed.*, {has_failed_over} AS has_failed_over{set_flush} FROM {source}");
-        if claims.len() > 1 {
-            // The last statement has no such timeout. If that expired just before the commit, it would end the wait for the standby.
-            let millis = (*timeout / BATCH_TIMEOUT_DIVISOR).as_millis().max(1);
-            query = format!(
-                "SET LOCAL statement_timeout = {millis}; {query}; SET LOCAL statement_timeout TO DEFAULT; SELECT WHERE false"
-            );
-        }
-        connections.run_tracked(&query, *timeout, may_have_run).await
+        format!("SELECT claimed.*, {has_failed_over} AS has_failed_over{set_flush} FROM {source}")
     }
 }

@@ -1,9 +1,12 @@
-//! The facts about its database that a store remembers: the timeline, and the cluster that has used it last.
+//! The facts about its database that a store remembers: the timeline, and the cluster and the window of its last server.
 //!
 //! They are rows of the table `versions`. A new table would need rights that the users of existing stores lack, and a new version of
 //! the schema would lock out earlier releases.
 
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::{
+    sync::atomic::{AtomicI32, Ordering},
+    time::Duration,
+};
 
 use sqlx::Row;
 
@@ -60,20 +63,34 @@ impl Timeline {
         format!("({TIMELINE} <> ({recorded}) OR {TIMELINE} <> {})", self.last_seen.load(Ordering::Relaxed))
     }
 
-    /// Records a failover: earlier requests may have run, even if they have no record.
-    pub(super) async fn record_change(&self, database: &Database) -> Result<(), DatabaseError> {
+    /// Records a failover. Unless it `is_lossless`, earlier requests may have run, even if they have no record.
+    pub(super) async fn record_change(
+        &self,
+        database: &Database,
+        is_lossless: bool,
+    ) -> Result<(), DatabaseError> {
         let schema = &database.schema;
+        let record_loss =
+            if is_lossless { String::new() } else { format!("SELECT {schema}.mark_restored();") };
         let statements = format!(
-            "{COMMIT_LOCALLY}; SELECT {schema}.mark_restored(); DELETE FROM {schema}.versions WHERE part = 'timeline'; \
+            "{COMMIT_LOCALLY}; {record_loss} DELETE FROM {schema}.versions WHERE part = 'timeline'; \
              INSERT INTO {schema}.versions SELECT 'timeline', {TIMELINE} RETURNING version"
         );
 
         let timeline: i32 = database.run(&statements).await?.try_get(0)?;
         self.last_seen.store(timeline, Ordering::Relaxed);
-        tracing::warn!(
-            timeline,
-            "records of keyed calls may be lost: PostgreSQL has failed over; rejecting retries of earlier calls that have no record"
-        );
+        if is_lossless {
+            tracing::info!(
+                timeline,
+                "PostgreSQL has failed over, which counts as no loss because of `lossless=true`"
+            );
+        } else {
+            tracing::warn!(
+                timeline,
+                "records of keyed calls may be lost: PostgreSQL has failed over; rejecting retries of earlier calls that have no \
+                 record; if its failovers lose no write, set `lossless=true` in the URL of the store"
+            );
+        }
         Ok(())
     }
 }
@@ -92,18 +109,26 @@ async fn record_first_timeline(database: &Database) -> Result<(), DatabaseError>
     database.run(&statements).await.map(drop)
 }
 
-/// Records the name of a cluster, and returns the previous one if it differs.
-pub(super) async fn replace_cluster_name(
+/// Records a value of the server that starts, such as the name of its cluster. Returns the previous one if it differs.
+pub(super) async fn replace_fact(
     database: &Database,
-    name: &str,
+    fact: &'static str,
+    value: &str,
 ) -> Result<Option<String>, DatabaseError> {
     let schema = &database.schema;
-    let part = text(&format!("cluster {name}"));
+    let part = text(&format!("{fact} {value}"));
 
     let statements = format!(
         "{COMMIT_LOCALLY}; INSERT INTO {schema}.versions VALUES ({part}, 0) ON CONFLICT DO NOTHING; \
-         WITH others AS (DELETE FROM {schema}.versions WHERE part LIKE 'cluster %' AND part <> {part} RETURNING part) \
-         SELECT max(substr(part, length('cluster ') + 1)) FROM others"
+         WITH others AS (DELETE FROM {schema}.versions WHERE part LIKE '{fact} %' AND part <> {part} RETURNING part) \
+         SELECT max(substr(part, length('{fact} ') + 1)) FROM others"
     );
     Ok(database.run(&statements).await?.try_get(0)?)
+}
+
+/// Records the window of the server that starts, and returns the previous one if it differs. Returns `None` also after an error, as for a
+/// user that must not write `versions`.
+pub(super) async fn replace_window(database: &Database, window: Duration) -> Option<Duration> {
+    let previous = replace_fact(database, "window", &window.as_millis().to_string()).await.ok()??;
+    previous.parse().ok().map(Duration::from_millis)
 }

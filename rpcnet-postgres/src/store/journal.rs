@@ -7,13 +7,14 @@
 //! |---|---|
 //! | `id` | the inverted id of the record, with the index of the entry in the last 16 bits |
 //! | `fingerprint`, `value_fingerprint` | the id and the fingerprint of the record |
+//! | `token` | the mark of the last loss at the time of the write. Release 0.2.4 writes 0 |
 //! | `state`, `response` | `journal`, and the entry |
 //! | `ends_at` | infinity, so that `expire` of each release keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
 
 use rpcnet::store::{JournalEntry, RecordId, StoreError};
 use sqlx::Row;
 
-use super::database::Database;
+use super::{database::Database, losses::last_loss_sql};
 use crate::{
     error::DatabaseError,
     sql::{bytea, uuid},
@@ -32,6 +33,7 @@ pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(
     let schema = &database.schema;
     let JournalEntry { record, fence, index, .. } = *entry;
     let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
+    let loss_mark = loss_mark_sql(schema);
 
     let rollback_record = entry.rollback_record.as_ref().map_or_else(String::new, |(claim, response)| {
         format!(
@@ -54,9 +56,10 @@ pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(
              WHERE j.id > {id} AND j.id <= {last_id} AND j.state = 'journal' AND j.fence <> held.fence \
              AND (NOT held.is_rerun OR j.value_fingerprint <> held.fingerprint)), \
          added AS (INSERT INTO {schema}.records \
-             SELECT {id}, id, fingerprint, fence, 0, 'infinity', clock_timestamp() + kept_for, kept_for, false, 'journal', {} FROM held \
+             SELECT {id}, id, fingerprint, fence, {loss_mark}, 'infinity', clock_timestamp() + kept_for, kept_for, false, 'journal', {} FROM held \
              ON CONFLICT (id) DO UPDATE \
-             SET value_fingerprint = excluded.value_fingerprint, fence = excluded.fence, response = excluded.response) \
+             SET value_fingerprint = excluded.value_fingerprint, fence = excluded.fence, token = excluded.token, \
+             response = excluded.response) \
          {rollback_record} SELECT EXISTS (SELECT FROM held)",
         uuid(record.to_bits()),
         bytea(Some(&entry.bytes)),
@@ -76,6 +79,30 @@ pub(super) async fn read(database: &Database, record: RecordId) -> Result<Vec<Ve
         entry_id(record, u16::MAX),
     );
     Ok(database.run(&statement).await?.try_get(0)?)
+}
+
+/// `has_failed_over` is the SQL condition for a failover that is not recorded as a loss yet.
+pub(super) async fn has_loss_since_write(
+    database: &Database,
+    record: RecordId,
+    has_failed_over: &str,
+) -> Result<Option<bool>, DatabaseError> {
+    let schema = &database.schema;
+    let statement = format!(
+        "SELECT {has_failed_over} OR NOT bool_or(j.token = {}) FROM {schema}.records j JOIN {schema}.records r ON {BELONGS} \
+         WHERE r.id = {} AND j.id BETWEEN {} AND {} AND j.token <> 0",
+        loss_mark_sql(schema),
+        uuid(record.to_bits()),
+        entry_id(record, 0),
+        entry_id(record, u16::MAX),
+    );
+    Ok(database.run(&statement).await?.try_get(0)?)
+}
+
+/// Returns the expression for a number above 0 that changes with each loss. A counter would not do, because a loss can undo its last
+/// step.
+fn loss_mark_sql(schema: &str) -> String {
+    format!("coalesce({}, 1)", last_loss_sql(schema))
 }
 
 /// Removes a batch of the entries whose window has passed, or keeps them for another one if their request is unfinished. Returns whether

@@ -42,15 +42,21 @@ pub(super) async fn time_since_loss(
 ) -> Result<Option<Duration>, DatabaseError> {
     let schema = &database.schema;
     let statement = format!(
-        "SELECT CASE WHEN {has_failed_over} THEN 0 ELSE (extract(epoch FROM clock_timestamp()) * 1000000)::bigint - \
-             CASE WHEN {} THEN (SELECT max(split_part(part, ' ', 2)::bigint) FROM {schema}.versions WHERE part LIKE 'lost %') \
-             ELSE {FORGOTTEN} END END \
-         FROM {schema}.record_store",
-        is_noted_sql(schema),
+        "SELECT CASE WHEN {has_failed_over} THEN 0 ELSE (extract(epoch FROM clock_timestamp()) * 1000000)::bigint - {} END",
+        last_loss_sql(schema),
     );
 
     let micros: Option<i64> = database.run(&statement).await?.try_get(0)?;
     Ok(micros.map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0))))
+}
+
+/// Returns the expression for the time of the last loss that has raised `forgotten`, in Unix microseconds. It is NULL without one.
+pub(super) fn last_loss_sql(schema: &str) -> String {
+    format!(
+        "(SELECT CASE WHEN {} THEN (SELECT max(split_part(part, ' ', 2)::bigint) FROM {schema}.versions WHERE part LIKE 'lost %') \
+         ELSE {FORGOTTEN} END FROM {schema}.record_store)",
+        is_noted_sql(schema),
+    )
 }
 
 /// Returns the statement that replaces a note with `forgotten`, unless that value has a note.

@@ -3,6 +3,7 @@
 mod claims;
 mod commit;
 mod database;
+mod durability;
 mod history;
 mod journal;
 mod losses;
@@ -177,7 +178,7 @@ impl PostgresStore {
 
     /// Rejects retries of calls that were first sent before now and have no record, unless their method has `on_unknown = "rerun"`.
     /// **Call this once after you have restored a dump or a snapshot.** The store itself detects a failover, and a recovery to a point
-    /// in time.
+    /// in time, except with [`PostgresSettings::lossless`].
     ///
     /// # Errors
     ///
@@ -265,7 +266,7 @@ impl RecordStore for PostgresStore {
     }
 
     fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
-        Box::pin(async { Ok(history::replace_cluster_name(&self.records.database, name).await?) })
+        Box::pin(async { Ok(history::replace_fact(&self.records.database, "cluster", name).await?) })
     }
 
     /// Returns a third of the lease, so that a renewal can fail before the lease expires.
@@ -298,6 +299,13 @@ impl JournalStore for PostgresStore {
     fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
         Box::pin(async {
             Ok(losses::time_since_loss(&self.records.database, &self.records.has_failed_over_sql()).await?)
+        })
+    }
+
+    fn has_loss_since_write(&self, record: RecordId) -> StoreFuture<'_, Option<bool>> {
+        Box::pin(async move {
+            let has_failed_over = self.records.has_failed_over_sql();
+            Ok(journal::has_loss_since_write(&self.records.database, record, &has_failed_over).await?)
         })
     }
 }

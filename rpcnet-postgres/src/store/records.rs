@@ -2,14 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse};
+use rpcnet::{
+    private::warn_about_other_window,
+    store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse},
+};
 use sqlx::{AssertSqlSafe, Connection, Executor, Row, postgres::PgRow};
 
 use super::{
     PostgresSettings,
-    claims::{ClaimArguments, Claims},
+    claims::{ClaimArguments, Claims, NewRecord},
     database::Database,
-    history::Timeline,
+    durability,
+    history::{self, Timeline},
     journal, losses,
     lost_claims::LostClaims,
     renewals::Renewals,
@@ -52,21 +56,14 @@ impl Records {
         within(timeout, check_writable(&mut connection)).await?;
         within(INSTALL_TIMEOUT, SCHEMA.install(&mut connection, &schema)).await?;
 
-        let query = format!(
-            "SELECT uuid_send(secret), current_setting('fsync') = 'off' OR current_setting('synchronous_commit') = 'off' \
-             FROM {schema}.record_store"
-        );
+        let query = format!("SELECT uuid_send(secret) FROM {schema}.record_store");
         let row = within(timeout, connection.fetch_one(AssertSqlSafe(query))).await?;
         let _ = within(timeout, connection.close()).await;
 
-        if row.try_get(1)? {
-            tracing::warn!(
-                "PostgreSQL can lose records of keyed calls in a crash: turn on `fsync` and `synchronous_commit`"
-            );
-        }
-
         let connections = Connections::new(target, settings.connections as usize, timeout);
         let database = Database { connections, schema, timeout };
+        durability::check_configuration(&database, settings.lossless).await?;
+
         let secret = u128::from_be_bytes(row.try_get(0)?);
         let mut records = Self {
             settings,
@@ -82,6 +79,11 @@ impl Records {
         records.check_health().await?;
         records.timeline = Timeline::open(&records.database).await?;
         records.check_health().await?;
+
+        warn_about_other_window(
+            settings.window,
+            history::replace_window(&records.database, settings.window).await,
+        );
         Ok(records)
     }
 
@@ -91,16 +93,15 @@ impl Records {
         let mut sent = self.lost_claims.track(claim.record);
         let arguments = ClaimArguments::new(claim, sent.token);
 
-        // A retry can arrive before the health check has recorded a failover. Most retries only read, and need not wait for a commit.
-        let row = match claim.first_attempt_age() {
-            Some(_) => {
-                self.claims.send_alone(arguments, &self.has_failed_over_sql(), &mut sent.is_in_doubt).await
+        let result = match claim.first_attempt_age() {
+            Some(_) => self.claim_retry(claim, arguments, &mut sent.is_in_doubt).await,
+            None => {
+                let row = self.claims.send_in_batch(arguments, &mut sent.is_in_doubt).await;
+                row.map(|row| parse_claim(&row).map(|(result, _)| result))
             }
-            None => self.claims.send_in_batch(arguments, &mut sent.is_in_doubt).await,
         };
-
-        let result = match row {
-            Ok(row) => self.check_age(claim, &row).await?,
+        let result = match result {
+            Ok(result) => result.ok_or(StoreError::UnknownFormat)?,
             Err(error) if error.is_lock_timeout() => {
                 return Ok(ClaimResult::InFlight { retry_after: POLL_INTERVAL });
             }
@@ -111,20 +112,39 @@ impl Records {
         Ok(result)
     }
 
-    /// Returns the result of a claim, unless a new record belongs to a retry that is older than the records.
-    async fn check_age(&self, claim: &Claim, row: &PgRow) -> Result<ClaimResult, StoreError> {
-        let (result, complete_for) = parse_claim(row).ok_or(StoreError::UnknownFormat)?;
+    /// Claims a retry, which can be older than the records. Returns `None` for an unknown reply.
+    ///
+    /// It joins no batch: it can arrive before the health check has recorded a failover, and most retries only read.
+    async fn claim_retry(
+        &self,
+        claim: &Claim,
+        arguments: ClaimArguments,
+        may_have_run: &mut bool,
+    ) -> Result<Option<ClaimResult>, DatabaseError> {
+        let has_failed_over = self.has_failed_over_sql();
 
-        let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(result) };
-        if claim.first_attempt_age().is_none_or(|age| age < complete_for) {
-            return Ok(result);
-        }
-        if claim.rerun_on_unknown {
-            return Ok(ClaimResult::Run { fence, is_rerun: true });
-        }
+        // A new record must not be committed before its age is checked. If this server stopped before it had removed the record, the
+        // request would count as interrupted, and run again. The first reply has the clock of the database for that check.
+        let mut new_record = if claim.rerun_on_unknown { NewRecord::Keep } else { NewRecord::Remove };
+        loop {
+            let row = self.claims.send_retry(arguments, &has_failed_over, new_record, may_have_run).await?;
+            let Some((result, complete_for)) = parse_claim(&row) else { return Ok(None) };
+            let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(Some(result)) };
 
-        self.finish(claim.record, fence, &RequestOutcome::NotExecuted).await?;
-        Ok(ClaimResult::MaybeForgotten)
+            let age = claim.first_attempt_age().unwrap_or_default();
+            if row.try_get("is_kept")? {
+                return Ok(Some(ClaimResult::Run {
+                    fence,
+                    is_rerun: claim.rerun_on_unknown && age >= complete_for,
+                }));
+            }
+            if age >= complete_for || new_record != NewRecord::Remove {
+                return Ok(Some(ClaimResult::MaybeForgotten));
+            }
+
+            let now_micros: i64 = row.try_get("now_micros")?;
+            new_record = NewRecord::KeepIfCompleteSince(now_micros - age.as_micros() as i64 - 1);
+        }
     }
 
     pub(super) async fn read(&self, claim: &Claim) -> Result<RecordState, StoreError> {
@@ -222,7 +242,7 @@ impl Records {
             "INSERT INTO {schema}.records SELECT * FROM {schema}.records WHERE false; \
              SELECT {schema}.release('{{}}', '{{}}'), (SELECT secret = {} FROM {schema}.record_store), {}",
             uuid(self.secret),
-            self.has_failed_over_sql()
+            self.has_new_timeline_sql()
         );
 
         let row = self.database.run(&statements).await?;
@@ -231,7 +251,7 @@ impl Records {
         }
 
         match (&self.timeline, row.try_get(2)?) {
-            (Some(timeline), true) => timeline.record_change(&self.database).await,
+            (Some(timeline), true) => timeline.record_change(&self.database, self.settings.lossless).await,
             _ => Ok(()),
         }
     }
@@ -253,7 +273,12 @@ impl Records {
         }
     }
 
+    /// Returns the SQL condition for a failover that may have lost writes, and that is not recorded yet.
     pub(super) fn has_failed_over_sql(&self) -> String {
+        if self.settings.lossless { "false".to_owned() } else { self.has_new_timeline_sql() }
+    }
+
+    fn has_new_timeline_sql(&self) -> String {
         let timeline = self.timeline.as_ref();
         timeline
             .map_or_else(|| "false".to_owned(), |timeline| timeline.has_changed_sql(&self.database.schema))

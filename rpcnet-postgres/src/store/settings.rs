@@ -36,6 +36,13 @@ pub struct PostgresSettings {
     /// [`commit`](crate::PostgresStore::commit)**: after a crash of PostgreSQL, a request can run again although
     /// [`is_rerun`](rpcnet::Context::is_rerun) returns false. It still commits only once.
     pub flush_claims: bool,
+    /// Declares that a failover of PostgreSQL loses no write, as with a synchronous standby. Open requests with steps and marked retries
+    /// then continue after it. The default is `false`.
+    ///
+    /// **After a recovery to a point in time, or a failover to a standby that lags, call
+    /// [`mark_restored`](crate::PostgresStore::mark_restored) before a server uses the store.** A request can otherwise run twice. The
+    /// connection fails if PostgreSQL shows settings that can lose writes.
+    pub lossless: bool,
 }
 
 impl Default for PostgresSettings {
@@ -48,6 +55,7 @@ impl Default for PostgresSettings {
             timeout: Duration::from_secs(2),
             connections: 8,
             flush_claims: true,
+            lossless: false,
         }
     }
 }
@@ -60,7 +68,8 @@ impl PostgresSettings {
         url.set_duration("lease", &mut self.lease)?;
         url.set_duration("timeout", &mut self.timeout)?;
         url.set_number("connections", &mut self.connections)?;
-        url.set_choice("flush_claims", &mut self.flush_claims, [("true", true), ("false", false)])
+        url.set_flag("flush_claims", &mut self.flush_claims)?;
+        url.set_flag("lossless", &mut self.lossless)
     }
 
     /// Returns an error if a value cannot work, or would overflow a type of PostgreSQL.

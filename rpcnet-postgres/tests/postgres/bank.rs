@@ -151,10 +151,18 @@ impl TestServer {
         &mut self,
         call: impl Future<Output = CallResult> + Send + 'static,
     ) -> RunningCall {
+        self.try_start_call(call).await.unwrap_or_else(|result| panic!("the handler did not run: {result:?}"))
+    }
+
+    /// Returns the result of the call as an error if its handler does not run.
+    pub(crate) async fn try_start_call(
+        &mut self,
+        call: impl Future<Output = CallResult> + Send + 'static,
+    ) -> Result<RunningCall, CallResult> {
         let mut call = tokio::spawn(call);
         tokio::select! {
-            Some((ctx, handler)) = self.executions.recv() => RunningCall { ctx, handler, call },
-            result = &mut call => panic!("the handler did not run: {result:?}"),
+            Some((ctx, handler)) = self.executions.recv() => Ok(RunningCall { ctx, handler, call }),
+            result = &mut call => Err(result.unwrap()),
         }
     }
 

@@ -11,6 +11,7 @@ mod format;
 mod leases;
 #[path = "../../../rpcnet-cluster/src/test_support/log.rs"]
 mod log;
+mod losses;
 mod maintenance;
 mod other_driver;
 mod outages;
