@@ -87,7 +87,7 @@ local function journal_fields(record)
     local fields, index = {}, 0
     local length = tonumber(redis.call('HGET', key('r:' .. record), 'm')) or 0
     while true do
-        if redis.call('HSTRLEN', key('r:' .. record), 'j' .. index) > 0 then
+        if redis.call('HGET', key('r:' .. record), 'j' .. index) then
             table.insert(fields, 'j' .. index)
         elseif index >= length then
             return fields
