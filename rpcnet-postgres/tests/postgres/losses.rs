@@ -152,17 +152,22 @@ fn lose_writes(postgres: &TestPostgres) {
 async fn a_charge_that_is_lost_during_a_rerun_does_not_run_again() {
     let postgres = start_postgres();
     let mut shop = Shop::start(&postgres, "").await;
-    // After several runs, the lost entries have the indexes of older ones.
-    for _ in 0..4 {
-        interrupt(shop.start_run().await).await;
+
+    // Each value leaves an entry whose index a rerun reuses, so the lost entries leave no hole.
+    let run = shop.start_run().await;
+    for value in 0..10 {
+        run.ctx.record_step(&format!("value {value}"), async |_| Ok(value)).await.unwrap();
     }
+    interrupt(run).await;
 
     let run = shop.start_run().await;
     postgres.sql("CREATE TABLE backup AS TABLE rpcnet.records");
     assert!(shop.charge(&run).await);
     run.ctx.record_step("receipt", async |_| Ok(())).await.unwrap();
 
+    // The run continues until the loss is clearly in the past.
     lose_writes(&postgres);
+    tokio::time::sleep(Duration::from_millis(200)).await;
     interrupt(run).await;
     Shop::start(&postgres, "").await.assert_refuses_charge().await;
 }

@@ -62,9 +62,11 @@ async fn charge_and_ship(ctx: Context, tiers: Tiers) -> rpcnet::Result<()> {
     Ok(ctx.step("ship", |id| tiers.ship(id)).await?)
 }
 
-/// An order that stops before its charge.
-async fn not_ready(ctx: Context, _: Tiers) -> rpcnet::Result<()> {
-    ctx.record_step("number", async |_| Ok(7)).await?;
+/// An order that stores some values, and stops before its charge.
+async fn not_ready(ctx: Context, values: usize) -> rpcnet::Result<()> {
+    for value in 0..values {
+        ctx.record_step(&format!("value {value}"), |_| std::future::ready(Ok(value))).await?;
+    }
     Err(ctx.not_executed("not ready".into()))
 }
 
@@ -304,16 +306,14 @@ async fn settings_that_can_lose_writes_contradict_the_declaration() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_charge_that_a_crash_loses_during_a_rerun_does_not_run_again() {
-    // After several runs, the lost entries have the indexes of older ones.
-    for earlier_runs in [1, 4] {
+    // Each value leaves an entry whose index a rerun reuses. Otherwise the lost entries leave a hole.
+    for values in [1, 10] {
         let redis = Arc::new(parking_lot::Mutex::new(RedisNode::start("")));
         let url = format!("{}?lease=60s&timeout=30s", redis.lock().url());
         let store = RedisStore::connect(&url, RedisSettings::default()).await.unwrap();
 
-        let shop = Shop::with_handler(Books::default(), store.clone(), not_ready);
-        for _ in 0..earlier_runs {
-            shop.interrupt_order().await;
-        }
+        let shop = Shop::with_handler(Books::default(), store.clone(), move |ctx, _| not_ready(ctx, values));
+        shop.interrupt_order().await;
 
         let node = Arc::clone(&redis);
         let crashing = shop.deploy(move |ctx, tiers| {
@@ -325,7 +325,10 @@ async fn a_charge_that_a_crash_loses_during_a_rerun_does_not_run_again() {
 
                 redis.lock().start_again();
                 while store.check_health().await.is_err() {}
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+
+                // The run continues until the loss is clearly in the past.
+                redis.lock().command("HSET {rpcnet}:meta doubt_until 0");
+                tokio::time::sleep(std::time::Duration::from_millis(200)).await;
 
                 ctx.record_step("mail", async |_| Ok(())).await?;
                 Err(ctx.not_executed("not ready".into()))
@@ -352,7 +355,7 @@ end";
 #[ignore = "needs Redis"]
 async fn a_worker_whose_clock_is_behind_does_not_repeat_a_lost_charge() {
     let mut redis = RedisNode::start("");
-    let shop = Shop::start(&redis, "").await.deploy(not_ready);
+    let shop = Shop::start(&redis, "").await.deploy(|ctx, _| not_ready(ctx, 1));
     shop.interrupt_order().await;
 
     let script = tempfile::NamedTempFile::new().unwrap();

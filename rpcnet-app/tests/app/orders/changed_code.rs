@@ -54,24 +54,26 @@ async fn added_steps_with_the_call_of_another_one_run() {
 async fn pay_sellers(ctx: Context, tiers: Tiers, sellers: &[&str]) -> rpcnet::Result<u64> {
     for seller in sellers {
         let hold = ctx.step(&format!("hold {seller}"), |id| tiers.hold(id, 500)).await?;
+        tiers.check_address().await.map_err(|error| ctx.not_executed(error.to_string()))?;
         charge(&ctx, &tiers, &format!("capture {seller}"), hold).await?;
-        ctx.step(&format!("check {seller}"), |_| tiers.check_address())
-            .await
-            .map_err(|error| ctx.not_executed(error.to_string()))?;
     }
     Ok(ctx.step("ship", |id| tiers.ship(id)).await.and(Ok(0))?)
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_seller_gets_its_own_hold_if_another_one_now_comes_first() {
-    // The first run stops after Bob, so Ann is new in both cases.
+    // The first run stops after Bob's hold, so Ann is new in both cases.
     for sellers in [&["bob"][..], &["bob", "ann"]] {
         let mut shop = Shop::with_shared_store().await;
         shop.deploy(move |ctx, tiers| pay_sellers(ctx, tiers, sellers)).await;
         shop.retry_for(SECOND).await;
 
         shop.deploy(|ctx, tiers| pay_sellers(ctx, tiers, &["ann", "bob"])).await;
-        shop.assert_finishes(&[1, 2]).await;
+        shop.services.0.lock().can_ship = true;
+        let first_retry = shop.place().await;
+
+        shop.assert_finishes(&[2, 1]).await;
+        first_retry.unwrap();
     }
 }
 
