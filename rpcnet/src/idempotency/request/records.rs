@@ -148,7 +148,7 @@ impl Records {
                 method,
                 "this worker records keyed calls only in memory: if another client repeats a request id after this worker has \
                  stopped, the call can run twice; use a store that all workers share (`ServerBuilder::store`); \
-                 `RPCNET_REPLAY_UNTIL_EXPIRY` covers deployments, but no crash"
+                 `RPCNET_REPLAY_UNTIL_EXPIRY` covers deployments, but no crash, and does not save open requests with steps"
             );
         }
     }
