@@ -303,7 +303,7 @@ impl RequestDispatcher {
             return is_in_memory;
         }
 
-        let claim = with_call(route, key, context, message, |call| records.store_claim(now, call));
+        let claim = self.with_call(route, key, context, message, |call| records.store_claim(now, call));
         let time_left =
             context.deadline().map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
         let read = tokio::time::timeout(READ_TIMEOUT.min(time_left / 2), records.read_for_rejection(claim));
@@ -323,7 +323,7 @@ impl RequestDispatcher {
             return false;
         }
 
-        let claim = with_call(route, key, context, message, |call| {
+        let claim = self.with_call(route, key, context, message, |call| {
             records.store_claim(Instant::now().into_std(), call)
         });
         !matches!(records.read_record(&claim).await, Ok(RecordState::Missing))
@@ -331,7 +331,7 @@ impl RequestDispatcher {
 
     /// Looks up the record of a request, and claims its id if it has none.
     fn look_up(&self, route: &Route, key: RequestKey<'_>, request: &ReceivedRequest) -> KeyedCallAction {
-        let mut action = with_call(route, key, &request.context, &request.payload, |call| {
+        let mut action = self.with_call(route, key, &request.context, &request.payload, |call| {
             self.check_absence();
             self.cache.begin(Instant::now().into_std(), call)
         });
@@ -345,25 +345,32 @@ impl RequestDispatcher {
         }
         action
     }
-}
 
-/// Passes a call to `use_call` with the forms of its arguments that identify it.
-fn with_call<T>(
-    route: &Route,
-    key: RequestKey<'_>,
-    context: &Context,
-    message: &Bytes,
-    use_call: impl FnOnce(&KeyedCall<'_>) -> T,
-) -> T {
-    let canonical = route.method.and_then(|method| method.arguments.canonical_message(message));
-    use_call(&KeyedCall {
-        key,
-        arguments: &original_message(message),
-        canonical_arguments: canonical.as_deref(),
-        retry: context.retry(),
-        rerun_on_unknown: route.rerun_on_unknown,
-        turn: turn_of(context),
-    })
+    /// Passes a call to `use_call` with the forms of its arguments that identify it.
+    fn with_call<T>(
+        &self,
+        route: &Route,
+        key: RequestKey<'_>,
+        context: &Context,
+        message: &Bytes,
+        use_call: impl FnOnce(&KeyedCall<'_>) -> T,
+    ) -> T {
+        let canonical = route.method.and_then(|method| {
+            // The portable form takes longer, and records in memory never meet another version of the types.
+            let has_store = self.cache.records.has_store();
+            let portable = if has_store { method.arguments.portable_message(message) } else { None };
+            portable.or_else(|| method.arguments.canonical_message(message))
+        });
+
+        use_call(&KeyedCall {
+            key,
+            arguments: &original_message(message),
+            canonical_arguments: canonical.as_deref(),
+            retry: context.retry(),
+            rerun_on_unknown: route.rerun_on_unknown,
+            turn: turn_of(context),
+        })
+    }
 }
 
 fn turn_of(context: &Context) -> Option<Turn> {

@@ -8,5 +8,6 @@ pub(super) mod abridged;
 pub(super) mod canonical;
 pub(super) mod decoded;
 pub(crate) mod dropped;
+pub(super) mod omission;
 pub(super) mod outline;
 pub(super) mod received;

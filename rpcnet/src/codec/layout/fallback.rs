@@ -178,11 +178,15 @@ impl Layout {
     /// codec.
     fn fits_into_memory(&self, written: &Written, message: &[u8]) -> bool {
         written.compound_elements.saturating_mul(ELEMENT_BYTES) <= MemoryBudget::bytes_for(message.len())
-            || self.inspect(message, |_| ()).is_some()
+            || self.can_decode(message)
     }
 
     /// Decodes a message, and passes its value to a function. Returns `None` after an error or a panic.
-    fn inspect<T>(&self, message: &[u8], mut use_value: impl FnMut(&dyn ErasedSerialize) -> T) -> Option<T> {
+    pub(super) fn inspect<T>(
+        &self,
+        message: &[u8],
+        mut use_value: impl FnMut(&dyn ErasedSerialize) -> T,
+    ) -> Option<T> {
         let mut result = None;
         let mut store = |value: &dyn ErasedSerialize| {
             result = Some(use_value(value));

@@ -1,6 +1,7 @@
 //! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise one with names.
 
 mod fallback;
+mod portable;
 
 use std::{
     borrow::Cow,
@@ -26,12 +27,12 @@ use super::{
     check::{canonical::CanonicalWriter, dropped, outline::Strictness},
     json,
     model::{
-        arguments::{Parameters, Placement, ReadOptional, Renamed},
+        arguments::{Parameters, Placement, ReadOptional, Renamed, tuple_depth},
         backtracking,
         erased::ErasedSerialize,
     },
     named, plain,
-    reflect::{Ambiguity, Trace, Traceable},
+    reflect::{Ambiguity, Graph, Trace, Traceable},
 };
 use crate::base::Attachment;
 
@@ -114,6 +115,8 @@ pub(crate) struct Layout {
     /// The full name of the method, for logs.
     method: &'static str,
     argument_names: Option<Vec<&'static str>>,
+    /// For each argument: its name if it is an `Option`.
+    optional_names: Vec<Option<&'static str>>,
     /// Each former name of an argument, with the present one.
     pub(crate) argument_aliases: &'static [(&'static str, &'static str)],
     support: Support,
@@ -162,6 +165,8 @@ impl Layout {
         let mut has_unordered_parts = false;
         let mut ambiguity = Ambiguity::default();
         let mut ambiguous_parts = Vec::new();
+        let names = argument_names.as_deref().unwrap_or_default();
+        let mut are_options = Vec::new();
 
         for part in message_type.parts {
             let trace = Trace::binary(*part);
@@ -170,6 +175,7 @@ impl Layout {
                 needs_json = true;
             }
             descriptions.push(trace.graph.describe());
+            trace.graph.find_options(Graph::ROOT, tuple_depth(names.len()) - 1, &mut are_options);
             ambiguous_parts.push(ambiguity.add_type(&trace.graph));
             rejection = rejection.or(trace.rejection);
             shapes.extend(trace.shapes);
@@ -193,10 +199,14 @@ impl Layout {
         };
         is_skippable.retain(|_, is_skippable| *is_skippable);
         let skippable_fields = is_skippable.into_keys().collect();
+        let optional_names = (0..names.len())
+            .map(|index| (are_options.get(index) == Some(&true)).then_some(names[index]))
+            .collect();
         Self {
             message_type,
             method,
             argument_names,
+            optional_names,
             argument_aliases: &[],
             support,
             check,
@@ -350,7 +360,7 @@ impl Layout {
     /// cannot be decoded.
     pub(crate) fn canonical_message(&self, message: &[u8]) -> Option<Vec<u8>> {
         let codec = Codec::of_message(message);
-        let has_one_bincode = matches!(self.support, Support::Bincode(_)) && !self.has_unordered_parts;
+        let has_one_bincode = self.has_one_bincode();
         if has_one_bincode && codec == Codec::Bincode {
             return None;
         }
@@ -377,6 +387,10 @@ impl Layout {
         catch_unwind(AssertUnwindSafe(convert)).ok()?.ok()
     }
 
+    fn has_one_bincode(&self) -> bool {
+        matches!(self.support, Support::Bincode(_)) && !self.has_unordered_parts
+    }
+
     fn hides_values(&self) -> bool {
         let parts = self.message_type.parts;
         *self.hides_values.get_or_init(|| parts.iter().any(|part| Trace::human_readable(*part).hides_values))
@@ -397,5 +411,7 @@ pub(crate) fn original_message(message: &[u8]) -> Cow<'_, [u8]> {
 
 #[cfg(test)]
 mod fallback_tests;
+#[cfg(test)]
+mod portable_tests;
 #[cfg(test)]
 mod tests;

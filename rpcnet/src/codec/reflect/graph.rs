@@ -240,6 +240,18 @@ impl Graph {
         text
     }
 
+    /// Appends whether each value is an `Option` that has `depth` tuples around it in `slot`.
+    pub(crate) fn find_options(&self, slot: SlotId, depth: usize, are_options: &mut Vec<bool>) {
+        match self.inner_node(slot) {
+            Some(node) if depth > 0 => {
+                for child in node.children.clone() {
+                    self.find_options(child, depth - 1, are_options);
+                }
+            }
+            node => are_options.push(node.is_some_and(|node| node.hint == Hint::Option)),
+        }
+    }
+
     /// `seen` numbers the containers that were described, by their first slots.
     fn describe_slot(&self, slot: SlotId, seen: &mut BTreeMap<SlotId, usize>, text: &mut String) {
         let Some(node) = self.inner_node(slot) else { return text.push('?') };

@@ -18,8 +18,9 @@ pub struct Claim {
     /// `value_fingerprint` equals that of the record.
     pub fingerprint: Fingerprint,
     /// The fingerprint of the decoded arguments. It is the same for equal values with other bytes, such as a map in another order.
+    /// After [`ClaimResult::ArgumentsMismatch`], the server can claim again with the values that earlier releases have computed.
     ///
-    /// It often equals `fingerprint`, and then need not be stored: a record without it uses its `fingerprint`. If a store ignores it,
+    /// If it equals `fingerprint`, it need not be stored: a record without it uses its `fingerprint`. If a store ignores it,
     /// a retry with other bytes is rejected.
     pub value_fingerprint: Fingerprint,
     /// Other ids that release `2b7d8f3` can have given to the record. If `record` does not exist but one of these does, return

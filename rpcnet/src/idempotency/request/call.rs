@@ -17,7 +17,7 @@ pub(crate) type AttachedResult = Result<(StoredResponse, Executed), Status>;
 pub(crate) struct KeyedCall<'a> {
     pub(crate) key: RequestKey<'a>,
     pub(crate) arguments: &'a [u8],
-    /// The form of the arguments that all equal values have, if it differs from `arguments`.
+    /// The form of the arguments that all equal values have, if it differs from `arguments`. For a store, it is the portable form.
     pub(crate) canonical_arguments: Option<&'a [u8]>,
     /// The earlier attempts, or `None` if the client did not mark the call as a retry.
     pub(crate) retry: Option<RetryHistory>,

@@ -13,6 +13,7 @@ mod running_request;
 pub(super) mod statuses;
 mod store_health;
 mod unfinished;
+mod value_forms;
 
 pub(crate) use self::{
     begin::{KeyedCallAction, begin_in_memory, begin_with_store},

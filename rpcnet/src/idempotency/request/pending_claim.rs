@@ -10,6 +10,7 @@ use super::{
     compat::{self, LegacyLookup},
     lease::ExecutionLease,
     statuses,
+    value_forms::ValueForms,
 };
 use crate::{
     base::Executed,
@@ -31,6 +32,7 @@ pub(crate) struct PendingClaim {
     lease: ExecutionLease,
     claim: Claim,
     legacy: Option<LegacyLookup>,
+    forms: Option<ValueForms>,
     moved: Option<MovedRequest>,
     /// The setting of the method.
     may_rerun: bool,
@@ -43,10 +45,10 @@ impl PendingClaim {
         moved: Option<MovedRequest>,
         may_rerun: bool,
     ) -> Self {
-        Self { lease, claim, legacy: None, moved, may_rerun }
+        Self { lease, claim, legacy: None, forms: None, moved, may_rerun }
     }
 
-    /// Extends the look-up to the records of release `2b7d8f3`. `message` contains the arguments of the call.
+    /// Extends the look-up to the records of earlier releases. `message` contains the arguments of the call.
     pub(crate) fn include_legacy_records(
         &mut self,
         key: RequestKey<'_>,
@@ -54,6 +56,7 @@ impl PendingClaim {
         method: &'static MethodLayout,
         message: &Bytes,
     ) {
+        self.forms = Some(ValueForms::new(&method.arguments, message.clone()));
         if self.lease.records.store.as_ref().is_some_and(|store| !store.may_have_legacy_records()) {
             return;
         }
@@ -78,7 +81,7 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, legacy, mut moved, may_rerun } = self;
+        let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun } = self;
         let mut expired_at = None;
         claim.defers_takeover = lease.records.is_shared();
 
@@ -92,6 +95,14 @@ impl PendingClaim {
                 None => store.claim(&claim).await,
             };
             health.record_duration(store, started_at);
+
+            if let Some(forms) = &mut forms {
+                if matches!(result, Ok(ClaimResult::ArgumentsMismatch)) && forms.advance(&mut claim) {
+                    continue;
+                }
+                // The record can be removed before the next claim, which must then store the present form.
+                forms.rewind(&mut claim);
+            }
 
             match result {
                 Ok(ClaimResult::InFlight { retry_after }) => {

@@ -71,7 +71,8 @@ pub(crate) struct Fingerprints {
     /// The hash of the bytes that the client has sent. It recognizes a retry even if it is decoded differently: by another version
     /// of the types, or with a default such as the current time. It also matches the records of earlier releases.
     pub(crate) message: Fingerprint,
-    /// The hash of the canonical form of the decoded arguments. It recognizes a map in another order.
+    /// The hash of the canonical form of the decoded arguments. It recognizes a map in another order. A store has that of the
+    /// portable form, which also recognizes a version of the types with a further `Option`.
     pub(crate) value: Fingerprint,
 }
 

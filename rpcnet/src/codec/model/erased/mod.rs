@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use super::probe::VisitorType;
 
 pub(crate) use deserializer::ErasedDeserializer;
-pub(crate) use serializer::{Borrowed, ErasedSerialize, Event, Sink};
+pub(crate) use serializer::{Borrowed, ErasedSerialize, ErasedSerializer, Event, Sink};
 pub(crate) use source::{Hint, Source, Token};
 
 /// A type of serde's data model that contains no other values.

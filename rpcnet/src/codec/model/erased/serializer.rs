@@ -216,6 +216,10 @@ pub(crate) struct ErasedSerializer<'s> {
 }
 
 impl ErasedSerializer<'_> {
+    pub(in crate::codec) fn sink(&mut self) -> &mut dyn Sink {
+        self.sink
+    }
+
     fn write(&mut self, event: Event<'_>) -> Result {
         self.sink.write(event);
         Ok(())

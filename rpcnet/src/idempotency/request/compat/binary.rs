@@ -3,14 +3,15 @@
 use crate::codec::erased::{Event, Sink};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum BinaryFormat {
+pub(crate) enum BinaryFormat {
     Bincode,
     Postcard,
 }
 
-pub(super) struct BinaryWriter {
+pub(crate) struct BinaryWriter {
     format: BinaryFormat,
-    pub(super) bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) has_option: bool,
     containers: Vec<Container>,
 }
 
@@ -23,8 +24,8 @@ struct Container {
 }
 
 impl BinaryWriter {
-    pub(super) fn new(format: BinaryFormat) -> Self {
-        Self { format, bytes: Vec::new(), containers: Vec::new() }
+    pub(crate) fn new(format: BinaryFormat) -> Self {
+        Self { format, bytes: Vec::new(), has_option: false, containers: Vec::new() }
     }
 
     pub(super) fn write_varint(&mut self, mut value: u128) {
@@ -71,6 +72,7 @@ impl Sink for BinaryWriter {
         if let Some(container) = self.containers.last_mut() {
             container.values += u128::from(!matches!(event, Event::End | Event::TypeName(_)));
         }
+        self.has_option |= matches!(event, Event::None | Event::Some);
 
         match event {
             Event::Unit | Event::TypeName(_) | Event::Field(_) | Event::SkippedField(_) => {}

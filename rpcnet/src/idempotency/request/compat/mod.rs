@@ -1,5 +1,5 @@
-//! Finds the records that release `2b7d8f3` has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store, and no other
-//! code of the server depends on this folder.
+//! Finds the records that release `2b7d8f3` has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store. Other code
+//! of the server uses only the [`BinaryWriter`] of this folder.
 //!
 //! | part of a record | in `2b7d8f3` | in later releases |
 //! |---|---|---|
@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub(super) use self::binary::{BinaryFormat, BinaryWriter};
 use self::encodings::LegacyCodec;
 use crate::{
     base::MethodId,
