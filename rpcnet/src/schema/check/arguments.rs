@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Comparison;
+use super::{Comparison, retries::is_option};
 use crate::schema::{
     Effect::{Ignored, Unknown, Works},
     Field, Presence, untraced,
@@ -58,6 +58,10 @@ impl<'s> Comparison<'s> {
             let [forward, backward] =
                 is_read.map(|is_read| if is_read || are_required { Works } else { Unknown });
             self.add(at, format!("argument `{name}` renamed from `{old_name}`"), forward, backward);
+            // A record has the names of only the optional arguments.
+            if is_option(self.new, after) {
+                self.warn_of_retries();
+            }
         } else {
             self.add_changed_value(at, format!(
                     "argument `{name}` is in place of `{old_name}`; if it was renamed, add `#[rpc(alias = \"{old_name}\")]` to it, and \

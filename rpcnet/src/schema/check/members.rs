@@ -3,6 +3,7 @@
 use super::{
     Comparison, Reader,
     pairs::{Pair, pair_by_name, replacements},
+    retries::is_option,
 };
 use crate::{
     codec::letters,
@@ -82,6 +83,8 @@ impl<'s> Comparison<'s> {
             }
         }
 
+        self.compare_field_order(at, label, &pairs, new);
+
         let selects = |field: &Field| field.role == Some(Role::SelectsVariant);
         for pair in pairs {
             match pair {
@@ -101,6 +104,9 @@ impl<'s> Comparison<'s> {
                         absence_effect(field, new, old),
                         old_unknown,
                     );
+                    if !is_option(self.new, field) {
+                        self.warn_of_retries();
+                    }
                 }
                 Pair::Removed(field) => {
                     self.add_missing_field(
@@ -109,6 +115,7 @@ impl<'s> Comparison<'s> {
                         new_unknown,
                         absence_effect(field, old, new),
                     );
+                    self.warn_of_retries();
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
                     let effect = |is_read, written, read, unknown| match is_read {
@@ -138,6 +145,7 @@ impl<'s> Comparison<'s> {
             let change =
                 self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
             change.raise_for_lost_value();
+            self.warn_of_retries();
         } else if [old, new].iter().filter(|field| field.role == Some(Role::SelectsVariant)).count() == 1 {
             self.add_other_variant(at, &format!("{label} selects a variant in only one version"));
         } else if self.reader == Reader::Backtracking && is_required(old) != is_required(new) {
@@ -148,6 +156,7 @@ impl<'s> Comparison<'s> {
         }
 
         self.compare_defaults(at, label, old, new);
+        self.compare_omission(at, label, old, new);
         self.compare_types(&format!("{at}.{}", new.name), &old.value, &new.value);
     }
 
@@ -239,6 +248,7 @@ impl<'s> Comparison<'s> {
                             backward,
                         );
                         change.raise_for_lost_value();
+                        this.warn_of_retries();
                     }
                     this.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
                 }

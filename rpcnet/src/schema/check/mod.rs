@@ -6,6 +6,7 @@
 mod arguments;
 mod members;
 mod pairs;
+mod retries;
 mod types;
 mod untagged;
 
@@ -22,7 +23,7 @@ use crate::descriptor::Idempotency;
 
 /// Lists the changes from `old` to `new` with their effects on calls between the two versions.
 ///
-/// It does not list changes without an effect, such as renamed types or reordered fields. It does not detect a changed meaning
+/// It does not list changes without an effect, such as renamed types or reordered variants. It does not detect a changed meaning
 /// or validation of a value: a `String` that becomes a `Uuid` is a string in both schemas. See the [module](super) for an example.
 pub fn check(old: &Schema, new: &Schema) -> Report {
     let (mut report, empty) = (Report::default(), ServiceSchema::default());
@@ -58,6 +59,7 @@ fn compare(service: &str, traced: [&ServiceSchema; 2], [old, new]: [&ServiceSche
         traced,
         report: Report::default(),
         is_response: false,
+        is_recorded: false,
         is_hidden: false,
         reader: Reader::Direct,
         visited: BTreeSet::new(),
@@ -131,6 +133,8 @@ struct Comparison<'s> {
     traced: [&'s ServiceSchema; 2],
     report: Report,
     is_response: bool,
+    /// Whether the current type is in the arguments of a keyed method, which a retry must repeat.
+    is_recorded: bool,
     /// Whether the trace lacks the current type. Its aliases are then unknown, so calls that seem to fail can succeed.
     is_hidden: bool,
     reader: Reader,
@@ -284,7 +288,11 @@ impl<'s> Comparison<'s> {
         }
         self.compare_resumption(at, old, new);
         self.compare_routes(at, old, new);
+
+        self.is_recorded = [before, after] == [Idempotency::Keyed; 2];
         self.compare_arguments(&format!("{at} arguments"), &old.arguments, &new.arguments);
+        self.is_recorded = false;
+
         if let (Some(old), Some(new)) = (&old.request_item, &new.request_item) {
             self.compare_types(&format!("{at} request item"), old, new);
         }

@@ -1,6 +1,6 @@
 //! Compares two versions of a type.
 
-use super::{Comparison, Reader, untagged};
+use super::{Comparison, Reader, retries::is_integer, untagged};
 use crate::{
     codec::NESTING_DEPTH_MAX,
     schema::{
@@ -50,6 +50,9 @@ impl<'s> Comparison<'s> {
             )),
             None => self.add(at, description, forward, backward),
         };
+        if !(is_integer(old) && is_integer(new)) {
+            self.warn_of_retries();
+        }
     }
 
     /// Compares the parts of two types. Returns the effects if the types themselves differ.
@@ -68,8 +71,14 @@ impl<'s> Comparison<'s> {
                 return Some((SomeFail, Works));
             }
             (Type::List(old), Type::List(new)) => self.compare_types(&format!("{at}[]"), old, new),
-            (Type::Binary, Type::List(new)) => self.compare_types(&format!("{at}[]"), BYTE, new),
-            (Type::List(old), Type::Binary) => self.compare_types(&format!("{at}[]"), old, BYTE),
+            (Type::Binary, Type::List(element)) => {
+                self.add_retry_warning(at, format!("type changed from `{old}` to `{new}`"));
+                self.compare_types(&format!("{at}[]"), BYTE, element);
+            }
+            (Type::List(element), Type::Binary) => {
+                self.add_retry_warning(at, format!("type changed from `{old}` to `{new}`"));
+                self.compare_types(&format!("{at}[]"), element, BYTE);
+            }
             (Type::Map(old_key, old), Type::Map(new_key, new)) => {
                 self.compare_types(&format!("{at}[key]"), old_key, new_key);
                 self.compare_types(&format!("{at}[]"), old, new);

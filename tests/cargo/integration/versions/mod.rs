@@ -11,5 +11,6 @@ mod deprecated_names;
 mod dynamic_types;
 mod foreign_types;
 mod named_codec;
+mod retries;
 mod rules;
 mod schemas;
