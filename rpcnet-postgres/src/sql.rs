@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 
+/// The clock of the database in Unix microseconds.
+pub(crate) const NOW_MICROS: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
+
 /// Returns a literal of the type `uuid`.
 pub(crate) fn uuid(bits: u128) -> String {
     format!("'{bits:032x}'")

@@ -16,7 +16,7 @@ use super::{PostgresSettings, database::Database};
 use crate::{
     connections::last_row,
     error::DatabaseError,
-    sql::{interval, uuid},
+    sql::{NOW_MICROS, interval, uuid},
 };
 
 /// The longest wait for the previous batch. A commit usually takes less. If it is stuck, later claims use other connections.
@@ -102,7 +102,7 @@ impl Claims {
 
         let query = format!(
             "WITH claimed AS ({}), \
-             timed AS (SELECT *, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now_micros FROM claimed) \
+             timed AS (SELECT *, {NOW_MICROS} AS now_micros FROM claimed) \
              SELECT *, {is_kept} AS is_kept, CASE WHEN result = 'run' AND NOT ({is_kept}) \
                  THEN {schema}.release(ARRAY[{}]::uuid[], ARRAY[{}]::bigint[]) IS NULL END FROM timed",
             self.query(&[claim], has_failed_over),

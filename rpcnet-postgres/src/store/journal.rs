@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `id` | the inverted id of the record, with the index of the entry in the last 16 bits |
 //! | `fingerprint`, `value_fingerprint` | the id and the fingerprint of the record |
-//! | `token` | the mark of the last loss at the time of the write. Release 0.2.4 writes 0 |
+//! | `token` | the time of the write in Unix microseconds. Release 0.2.4 does not set it |
 //! | `state`, `response` | `journal`, and the entry |
 //! | `ends_at` | infinity, so that `expire` of each release keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
 
@@ -17,7 +17,7 @@ use sqlx::Row;
 use super::{database::Database, losses::last_loss_sql};
 use crate::{
     error::DatabaseError,
-    sql::{bytea, uuid},
+    sql::{NOW_MICROS, bytea, uuid},
 };
 
 /// The rows per transaction of the clean-up.
@@ -33,7 +33,6 @@ pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(
     let schema = &database.schema;
     let JournalEntry { record, fence, index, .. } = *entry;
     let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
-    let loss_mark = loss_mark_sql(schema);
 
     let rollback_record = entry.rollback_record.as_ref().map_or_else(String::new, |(claim, response)| {
         format!(
@@ -56,7 +55,7 @@ pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(
              WHERE j.id > {id} AND j.id <= {last_id} AND j.state = 'journal' AND j.fence <> held.fence \
              AND (NOT held.is_rerun OR j.value_fingerprint <> held.fingerprint)), \
          added AS (INSERT INTO {schema}.records \
-             SELECT {id}, id, fingerprint, fence, {loss_mark}, 'infinity', clock_timestamp() + kept_for, kept_for, false, 'journal', {} FROM held \
+             SELECT {id}, id, fingerprint, fence, {NOW_MICROS}, 'infinity', clock_timestamp() + kept_for, kept_for, false, 'journal', {} FROM held \
              ON CONFLICT (id) DO UPDATE \
              SET value_fingerprint = excluded.value_fingerprint, fence = excluded.fence, token = excluded.token, \
              response = excluded.response) \
@@ -82,27 +81,26 @@ pub(super) async fn read(database: &Database, record: RecordId) -> Result<Vec<Ve
 }
 
 /// `has_failed_over` is the SQL condition for a failover that is not recorded as a loss yet.
+///
+/// It compares times by the clock of the database. A count of losses would include each expiry that has no note, as those of release
+/// 0.2.3, whose time is a whole window in the past.
 pub(super) async fn has_loss_since_write(
     database: &Database,
     record: RecordId,
     has_failed_over: &str,
-) -> Result<Option<bool>, DatabaseError> {
+) -> Result<bool, DatabaseError> {
     let schema = &database.schema;
+
+    // A fence has the time of its claim, which precedes the writes of release 0.2.4.
     let statement = format!(
-        "SELECT {has_failed_over} OR NOT bool_or(j.token = {}) FROM {schema}.records j JOIN {schema}.records r ON {BELONGS} \
-         WHERE r.id = {} AND j.id BETWEEN {} AND {} AND j.token <> 0",
-        loss_mark_sql(schema),
+        "SELECT {has_failed_over} OR coalesce({} >= max(greatest(j.token, j.fence / 1024)), false) \
+         FROM {schema}.records j JOIN {schema}.records r ON {BELONGS} WHERE r.id = {} AND j.id BETWEEN {} AND {}",
+        last_loss_sql(schema),
         uuid(record.to_bits()),
         entry_id(record, 0),
         entry_id(record, u16::MAX),
     );
     Ok(database.run(&statement).await?.try_get(0)?)
-}
-
-/// Returns the expression for a number above 0 that changes with each loss. A counter would not do, because a loss can undo its last
-/// step.
-fn loss_mark_sql(schema: &str) -> String {
-    format!("coalesce({}, 1)", last_loss_sql(schema))
 }
 
 /// Removes a batch of the entries whose window has passed, or keeps them for another one if their request is unfinished. Returns whether

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sqlx::{Row, postgres::PgRow};
 
 use super::database::Database;
-use crate::error::DatabaseError;
+use crate::{error::DatabaseError, sql::NOW_MICROS};
 
 const FORGOTTEN: &str = "(extract(epoch FROM forgotten) * 1000000)::bigint";
 
@@ -42,7 +42,7 @@ pub(super) async fn time_since_loss(
 ) -> Result<Option<Duration>, DatabaseError> {
     let schema = &database.schema;
     let statement = format!(
-        "SELECT CASE WHEN {has_failed_over} THEN 0 ELSE (extract(epoch FROM clock_timestamp()) * 1000000)::bigint - {} END",
+        "SELECT CASE WHEN {has_failed_over} THEN 0 ELSE {NOW_MICROS} - {} END",
         last_loss_sql(schema),
     );
 

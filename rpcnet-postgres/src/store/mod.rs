@@ -305,7 +305,7 @@ impl JournalStore for PostgresStore {
     fn has_loss_since_write(&self, record: RecordId) -> StoreFuture<'_, Option<bool>> {
         Box::pin(async move {
             let has_failed_over = self.records.has_failed_over_sql();
-            Ok(journal::has_loss_since_write(&self.records.database, record, &has_failed_over).await?)
+            Ok(Some(journal::has_loss_since_write(&self.records.database, record, &has_failed_over).await?))
         })
     }
 }

@@ -35,8 +35,8 @@ pub trait JournalStore: Send + Sync {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Returns whether the store may have lost writes since the last one to this journal. To find out, store a value with each write
-    /// that changes with each loss.
+    /// Returns whether the store may have lost writes since the last one to this journal. To find out, store a value with each write:
+    /// one that changes with each loss, or the time by the store's own clock.
     ///
     /// With the default, `None`, the server compares [`time_since_loss`](Self::time_since_loss) with the time of the last entry. It
     /// then misses a loss if its clock is behind that of the writer.
