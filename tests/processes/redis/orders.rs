@@ -28,6 +28,8 @@ trait Backend {
 struct Books {
     charges: Arc<AtomicUsize>,
     can_ship: Arc<AtomicBool>,
+    /// Notified at each call of `ship`.
+    shipping: Arc<tokio::sync::Notify>,
 }
 
 impl Backend for Books {
@@ -37,6 +39,7 @@ impl Backend for Books {
     }
 
     async fn ship(&self, ctx: Context, _: Uuid) -> rpcnet::Result<()> {
+        self.shipping.notify_one();
         if self.can_ship.load(Relaxed) { Ok(()) } else { Err(ctx.not_executed("closed".into())) }
     }
 }
@@ -357,17 +360,52 @@ async fn a_worker_whose_clock_is_behind_does_not_repeat_a_lost_charge() {
     let mut redis = RedisNode::start("");
     let shop = Shop::start(&redis, "").await.deploy(|ctx, _| not_ready(ctx, 1));
     shop.interrupt_order().await;
-
-    let script = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&script, ADVANCE_JOURNALS).unwrap();
-    assert_eq!(redis.command(&format!("--eval {}", script.path().display())), "");
-    redis.run("SAVE");
+    save_with_advanced_journals(&redis);
 
     shop.deploy(charge_and_ship).checkout.place(ID).await.unwrap();
     redis.start_again();
     for _ in 0..2 {
         shop.deploy(charge_and_ship).assert_refuses_retry().await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn a_worker_whose_clock_is_behind_does_not_repeat_a_lost_call_that_the_journal_has() {
+    let mut redis = RedisNode::start("");
+    let shop = Shop::start(&redis, "").await;
+
+    // The first run is aborted while it ships, so the journal keeps that call. The second one adds the time of a rejection.
+    let shipping = Arc::clone(&shop.books.shipping);
+    let aborted = shop.deploy(move |ctx, tiers| {
+        let shipping = Arc::clone(&shipping);
+        async move {
+            ctx.step("charge", |id| tiers.charge(id)).await?;
+            tokio::select! {
+                shipped = ctx.step("ship", |id| tiers.ship(id)) => Ok(shipped?),
+                () = shipping.notified() => Err("aborted".into()),
+            }
+        }
+    });
+    for shop in [&aborted, &shop.deploy(charge_and_ship)] {
+        assert_eq!(shop.checkout.place(ID).await.unwrap_err().code(), Some(Code::Unavailable));
+    }
+    save_with_advanced_journals(&redis);
+
+    shop.books.can_ship.store(true, Relaxed);
+    shop.retry().await.unwrap();
+    redis.start_again();
+
+    eventually("Redis is available", async || shop.store.check_health().await).await;
+    redis.command("HSET {rpcnet}:meta doubt_until 0");
+    shop.deploy(charge_and_ship).assert_refuses_retry().await;
+}
+
+fn save_with_advanced_journals(redis: &RedisNode) {
+    let script = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&script, ADVANCE_JOURNALS).unwrap();
+    assert_eq!(redis.command(&format!("--eval {}", script.path().display())), "");
+    redis.run("SAVE");
 }
 
 #[tokio::test]

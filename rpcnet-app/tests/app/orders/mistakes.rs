@@ -80,6 +80,44 @@ async fn a_future_that_retries_its_keyed_call_runs_it_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_future_that_retries_its_keyed_call_gets_its_response_from_the_journal() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.interrupt(360 * SECOND, async |ctx, tiers| {
+        let tiers = &tiers;
+        let pay = |id| async move {
+            tiers.charge(id, 5).await?;
+            let charged = tiers.charge(id, 5).await?.0;
+            tiers.set_shipped().await.and(Ok(charged)).map_err(Into::into)
+        };
+        Ok(ctx.record_step("pay", pay).await?)
+    })
+    .await;
+    shop.assert_finishes(&[5]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_of_a_future_do_not_run_again_in_another_order() {
+    let mut shop = Shop::with_shared_store().await;
+    for (amounts, can_ship) in [([5, 6], false), ([6, 5], true), ([5, 6], true)] {
+        shop.services.0.lock().can_ship = can_ship;
+        shop.deploy(move |ctx, tiers| async move {
+            let tiers = &tiers;
+            let pay = |_| async move {
+                for cents in amounts {
+                    tiers.charge(Uuid::from_u128(cents.into()), cents).await?;
+                }
+                Ok(tiers.set_shipped().await.and(Ok(0))?)
+            };
+            Ok(ctx.record_step("sellers", pay).await?)
+        })
+        .await;
+
+        assert_eq!(shop.place().await.is_ok(), can_ship && amounts == [5, 6]);
+    }
+    shop.assert_finishes(&[5, 6]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_future_starts_no_fallback_for_a_keyed_call_without_a_response() {
     let mut shop = Shop::with_shared_store().await;
     shop.interrupt(SECOND, async |ctx, tiers| {
@@ -130,6 +168,21 @@ async fn a_step_that_a_timeout_or_a_transient_error_drops_still_asks_for_a_retry
     shop.assert_incomplete(Code::Unavailable).await;
     sleep(SECOND).await;
     assert_eq!(shop.place().await.unwrap_err().to_string(), "declined");
+
+    // The timeout does not poll the step that it drops.
+    let mut shop = Shop::with_shared_store().await;
+    shop.deploy(async |ctx, tiers| {
+        let mut fee = Box::pin(charge(&ctx, &tiers, "fee", SLOW));
+        tokio::select! {
+            biased;
+            charged = &mut fee => return charged,
+            _ = charge(&ctx, &tiers, "card", 5) => {}
+        }
+        sleep(SECOND / 2).await;
+        Err("timed out".into())
+    })
+    .await;
+    shop.assert_incomplete(Code::Unavailable).await;
 
     let mut shop = Shop::with_shared_store().await;
     shop.deploy(async |ctx, tiers| {

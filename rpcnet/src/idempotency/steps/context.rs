@@ -10,6 +10,7 @@ use crate::{
     base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status, error_text},
     call::{Context, Response, nested_time::NestedCall},
     codec::Codec,
+    idempotency::request::now,
 };
 
 /// The pauses between the calls of a step. They are few, because each call has its own attempts, and the outer caller retries too.
@@ -80,7 +81,7 @@ impl Context {
                     }
 
                     let error = response.is_err().then(|| calls.error.unwrap_or_default());
-                    step.run().finish_step(step.index, error);
+                    step.run().finish_step(now(), step.index, error);
                     return response;
                 }
             };
@@ -178,7 +179,7 @@ impl Context {
 
         // Also in the first run, so that all runs get the same value.
         let value = Codec::Json.decode(&response.payload).map_err(unreadable)?;
-        step.run().finish_step(step.index, None);
+        step.run().finish_step(now(), step.index, None);
         Ok(value)
     }
 }

@@ -6,6 +6,8 @@ use uuid::Uuid;
 
 use super::journal::{CallId, CallIndex, CallKind};
 
+const UNREPEATABLE: &str = "a step can call one keyed method, and methods with `read` or `idempotent`";
+
 /// The method of the handler that runs a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepKind {
@@ -20,8 +22,7 @@ pub(super) enum StepKind {
 pub(super) struct MadeCalls {
     pub(super) has_call: bool,
     pub(super) has_effect: bool,
-    /// The method of the first keyed call, and the request id that the function has given to it.
-    keyed_call: Option<(u64, Option<Uuid>)>,
+    keyed_call: Option<KeyedCall>,
     pub(super) sent_keyed_call: Option<CallIndex>,
     pub(super) lacks_keyed_response: bool,
     /// The calls whose last attempt has ended without a final response.
@@ -32,6 +33,17 @@ pub(super) struct MadeCalls {
     pub(super) error: Option<String>,
 }
 
+/// The first keyed call of a function, which gets the id of the step.
+#[derive(Debug, Clone, Copy)]
+struct KeyedCall {
+    id: CallId,
+    /// The one that the function has given to it.
+    request_id: Option<Uuid>,
+    index: Option<CallIndex>,
+    /// Whether another call of the function may have come first in an earlier run.
+    may_be_reordered: bool,
+}
+
 /// How a step handles a call.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Handling {
@@ -39,7 +51,8 @@ pub(super) enum Handling {
     Record(CallId),
     /// Sends it as the handler would outside of a step.
     PassThrough,
-    Refuse,
+    /// Fails it with this message.
+    Refuse(&'static str),
 }
 
 impl MadeCalls {
@@ -51,27 +64,56 @@ impl MadeCalls {
             (Some(id), _) if id.kind == CallKind::Keyed => self.add_keyed(step, id, request_id),
             (Some(id), _) => Handling::Record(id),
             (None, StepKind::Future) => Handling::PassThrough,
-            (None, StepKind::Calls) => Handling::Refuse,
+            (None, StepKind::Calls) => Handling::Refuse(UNREPEATABLE),
         }
     }
 
     fn add_keyed(&mut self, step: StepKind, id: CallId, request_id: Option<Uuid>) -> Handling {
-        let call = (id.method, request_id);
-
-        match (self.keyed_call, step) {
-            (None, _) => self.keyed_call = Some(call),
-            (Some(_), StepKind::Calls) => return Handling::Refuse,
-            // The future retries its call. Outside of the step, its server would look for another record, and run it again.
-            (Some(first), StepKind::Future) if first == call => {}
-            // A rerun repeats the failed call, and a fallback would take effect beside it.
-            (Some(_), StepKind::Future) if self.failed.iter().any(|id| id.kind == CallKind::Keyed) => {
-                return Handling::Refuse;
-            }
-            (Some(_), StepKind::Future) => return Handling::PassThrough,
+        let Some(first) = self.keyed_call else {
+            self.keyed_call = Some(KeyedCall { id, request_id, index: None, may_be_reordered: false });
+            self.lacks_keyed_response = true;
+            return Handling::Record(id);
+        };
+        if step == StepKind::Calls {
+            return Handling::Refuse(UNREPEATABLE);
         }
 
-        self.lacks_keyed_response = true;
-        Handling::Record(id)
+        // The future retries its call. Outside of the step, its server would look for another record, and run it again.
+        if (first.id.method, first.request_id) == (id.method, request_id) {
+            return match first.id == id {
+                true => Handling::Record(id),
+                false => Handling::Refuse(
+                    "the step has used this request id with other arguments; give each call its own step",
+                ),
+            };
+        }
+
+        // A rerun repeats the failed call, and a fallback would take effect beside it.
+        if self.failed.contains(&first.id) {
+            return Handling::Refuse(
+                "the first keyed call of the step has failed, so a further one must not start",
+            );
+        }
+        // This call may have run under the id of the step, and would run again under its own.
+        if first.may_be_reordered {
+            return Handling::Refuse(
+                "the first keyed call of the step differs from that of an earlier run; give each keyed call its own step",
+            );
+        }
+        Handling::PassThrough
+    }
+
+    /// Returns the place of the first keyed call in the journal, once it has one.
+    pub(super) fn keyed_index(&self) -> Option<CallIndex> {
+        self.keyed_call?.index
+    }
+
+    /// Notes that the first keyed call has this place, where the journal has the call `recorded`.
+    pub(super) fn handle_keyed_index(&mut self, index: CallIndex, recorded: CallId, step_id: Uuid) {
+        let Some(call) = &mut self.keyed_call else { return };
+
+        call.index = Some(index);
+        call.may_be_reordered = recorded != call.id && call.request_id != Some(step_id);
     }
 
     pub(super) fn handle_response(&mut self, id: CallId) {

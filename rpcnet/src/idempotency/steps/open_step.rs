@@ -23,7 +23,7 @@ use crate::{
         step_call::{CallFuture, STEP, SendCall, StepCall, StepInvoker},
     },
     descriptor::MethodLayout,
-    idempotency::values::share_owner,
+    idempotency::{request::now, values::share_owner},
     transport::BoxFuture,
 };
 
@@ -59,7 +59,6 @@ impl OpenStep {
 
     /// Polls the function of the step. With a wrapper of its future, the compiler cannot prove `Send` for some closures of handlers.
     pub(super) fn enter<T>(self: &Arc<Self>, poll: impl FnOnce() -> T) -> T {
-        self.run().handle_poll();
         STEP.sync_scope(Some(self.clone()), || self.context.enter(poll))
     }
 
@@ -98,8 +97,18 @@ impl OpenStep {
         id: CallId,
         method: Option<&MethodLayout>,
     ) -> Result<(CallIndex, Option<Response>), Status> {
-        let (steps, mut run) = (&self.request().steps, self.run());
-        let index = run.find_call(self.index, id)?;
+        let is_keyed = id.kind == CallKind::Keyed;
+        let (steps, mut calls, mut run) = (&self.request().steps, self.calls.lock(), self.run());
+
+        // A retry within a future needs the age and the response of its first attempt.
+        let index = match calls.keyed_index() {
+            Some(index) if is_keyed => index,
+            _ => run.find_call(self.index, id)?,
+        };
+        if is_keyed {
+            calls.handle_keyed_index(index, run.journal.call(index).id, self.id);
+        }
+
         let (name, call) = (run.name_of(self.index), run.journal.call(index));
 
         if call.id != id && call.response.is_some() {
@@ -141,8 +150,10 @@ impl OpenStep {
         let handling = self.calls.lock().add(self.kind, id, request.request_id);
         let id = match handling {
             Handling::Record(id) => id,
-            Handling::PassThrough => return STEP.scope(None, async { send(request).await }).await,
-            Handling::Refuse => return Err(statuses::unrepeatable_call().with_context(&request.name)),
+            Handling::PassThrough => return self.pass_through(request, send).await,
+            Handling::Refuse(message) => {
+                return Err(statuses::refused_call(message).with_context(&request.name));
+            }
         };
 
         if id.kind == CallKind::Keyed && !is_id_generated && request.request_id != Some(self.id) {
@@ -166,6 +177,16 @@ impl OpenStep {
             calls.error = Some(response.error_text(method));
         }
         Ok(response)
+    }
+
+    async fn pass_through(&self, request: Request, send: SendCall<'_>) -> Result<Response, Status> {
+        // A rerun must find out which keyed call came first, even if that one is still running, and then fails.
+        let keyed_index = self.calls.lock().keyed_index();
+        if let (Some(index), Some(_)) = (keyed_index, request.request_id) {
+            self.run().keep_call(index);
+            self.save().await?;
+        }
+        STEP.scope(None, async { send(request).await }).await
     }
 
     /// Returns the same as `send`.
@@ -311,7 +332,7 @@ impl Drop for OpenStep {
     fn drop(&mut self) {
         let mut run = self.run();
         if run.is_open(self.index) {
-            run.drop_step(self.index);
+            run.drop_step(now(), self.index);
         }
     }
 }

@@ -198,8 +198,13 @@ impl RequestWithSteps {
 
     /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
     fn is_final(&self, context: &Context, response: &Response) -> Result<bool, Status> {
+        let is_transient = {
+            let extras = context.response_extras();
+            extras.is_not_executed || extras.nested_failures.lacks_response
+        };
+
         let mut run = self.steps.run.lock();
-        if response.kind != ResponseKind::Ok && !context.response_extras().is_not_executed {
+        if response.kind != ResponseKind::Ok && !is_transient {
             run.handle_final_error();
         }
 
@@ -209,8 +214,7 @@ impl RequestWithSteps {
         }
 
         // The steps have changed data, so the request can be neither forgotten nor ended by a passing fault.
-        let extras = context.response_extras();
-        if extras.is_not_executed || extras.nested_failures.lacks_response {
+        if is_transient {
             return Err(statuses::request_incomplete("the method has failed after a step"));
         }
 

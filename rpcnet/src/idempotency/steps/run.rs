@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeBounds,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -20,6 +21,10 @@ use super::{
 };
 use crate::base::{ResponseKind, Status};
 
+/// The time after the end of a step within which it counts as the cause of a drop. `try_join!` drops the other steps at once, and a
+/// timeout is rarely so close.
+const DROP_DELAY_MAX: Duration = Duration::from_millis(20);
+
 #[derive(Debug, Default)]
 pub(super) struct Run {
     pub(super) journal: Journal,
@@ -29,8 +34,8 @@ pub(super) struct Run {
     pub(super) has_earlier_steps: bool,
     replay: Replay,
     last_reached: Option<usize>,
-    /// The step that has finished last, until another one starts or is polled.
-    just_finished: Option<usize>,
+    /// The step that has finished last and the time of that, until another one starts.
+    just_finished: Option<(usize, Instant)>,
     /// `Some` if `failure` is that of a step which was dropped directly after the final result of this one.
     dropped_after: Option<usize>,
     provisional: Vec<ProvisionalResult>,
@@ -69,6 +74,8 @@ struct Effect {
     /// `Some` if an earlier run may have made the call. Within a run, the client knows its own attempts.
     first_sent_at: Option<UnixTime>,
     may_have_run: bool,
+    /// Whether the journal keeps the call even if it has not run.
+    is_kept: bool,
 }
 
 /// The result of a call that was sent.
@@ -130,6 +137,10 @@ impl Run {
         has_keyed_call
     }
 
+    pub(super) fn keep_call(&mut self, index: CallIndex) {
+        self.effects.entry(index).and_modify(|effect| effect.is_kept = true);
+    }
+
     /// Removes a call that waits for a worker, and has reached none.
     pub(super) fn withdraw_waiting(&mut self, index: CallIndex) {
         self.effects.entry(index).and_modify(|effect| effect.may_have_run = false);
@@ -139,7 +150,8 @@ impl Run {
     /// Removes the calls that have provably not run, and the inputs that only they had. Returns whether one of them is keyed.
     fn withdraw_calls(&mut self, calls: impl RangeBounds<CallIndex>) -> bool {
         let mut has_keyed_call = false;
-        for (index, _) in self.effects.extract_if(calls, |_, effect| !effect.may_have_run) {
+        for (index, _) in self.effects.extract_if(calls, |_, effect| !effect.may_have_run && !effect.is_kept)
+        {
             let call = self.journal.call_mut(index);
             call.sent_at = None;
             has_keyed_call |= call.id.kind == CallKind::Keyed;
@@ -156,9 +168,9 @@ impl Run {
     }
 
     /// `error` is the text of the error that the called method has returned.
-    pub(super) fn finish_step(&mut self, step: usize, error: Option<String>) {
+    pub(super) fn finish_step(&mut self, now: Instant, step: usize, error: Option<String>) {
         self.replay.finish(&mut self.journal, step);
-        self.just_finished = Some(step);
+        self.just_finished = Some((step, now));
         if let Some(text) = error {
             self.errors.insert(step, StepError { step, text });
         }
@@ -168,15 +180,13 @@ impl Run {
         self.replay.is_open(step)
     }
 
-    pub(super) fn handle_poll(&mut self) {
-        self.just_finished = None;
-    }
-
     /// Ends the run without a result, because the handler has dropped an open step.
-    pub(super) fn drop_step(&mut self, step: usize) {
-        // A timeout polls its step before it drops it. `try_join!` drops the other steps as soon as one has failed.
-        if self.failure.is_none() {
-            self.dropped_after = self.just_finished.filter(|finished| self.has_final_result(*finished));
+    pub(super) fn drop_step(&mut self, now: Instant, step: usize) {
+        if let (None, Some((finished, finished_at))) = (&self.failure, self.just_finished)
+            && now.saturating_duration_since(finished_at) <= DROP_DELAY_MAX
+            && self.has_final_result(finished)
+        {
+            self.dropped_after = Some(finished);
         }
         self.fail(
             step,
@@ -251,6 +261,7 @@ impl Run {
             inputs: 0,
             first_sent_at,
             may_have_run: first_sent_at.is_some(),
+            is_kept: false,
         });
         effect.inputs = self.inputs.len();
         effect.first_sent_at

@@ -32,8 +32,8 @@ pub(super) fn marked_error() -> Status {
     )
 }
 
-pub(super) fn unrepeatable_call() -> Status {
-    let message = "a step can call one keyed method, and methods with `read` or `idempotent`";
+/// The error for a call that its step does not send.
+pub(super) fn refused_call(message: &'static str) -> Status {
     Status::new(Reason::Unencodable, Executed::No, message)
 }
 
@@ -58,11 +58,12 @@ pub(super) fn step_incomplete(name: &str, cause: &Status, has_gap: bool) -> Stat
     let problem = match (cause.reason(), cause.code()) {
         (Reason::RequestIdReused, _) => "has other arguments than in an earlier run, and was not run again",
         (Reason::DedupWindowExceeded, _) if has_gap => {
-            "may have run, but its record is gone, and the journal of the request is incomplete or has passed its `window` (if restarts \
-             and failovers of your stores lose no write, set `lossless=true` in their URLs)"
+            "may have run, but its record is gone, and the journal of the request has passed its `window` or may be incomplete (after \
+             a restart or failover of a database that loses no write, `lossless=true` in the URL of each store prevents this)"
         }
         (Reason::DedupWindowExceeded, _) => {
-            "may have run, but its record is gone (if restarts and failovers of its store lose no write, set `lossless=true` in its URL)"
+            "may have run, but its record is gone: it has passed its `window`, or was lost (after a restart or failover of a database that \
+             loses no write, `lossless=true` in the URL of its store prevents this)"
         }
         (Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
         (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
