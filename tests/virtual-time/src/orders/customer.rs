@@ -6,7 +6,10 @@ use rpcnet::{Code, Reason, prelude::*};
 use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
 
-use super::services::{CheckoutClient, Row, ShopError, TIERS, is_declined};
+use super::{
+    sellers::Sellers,
+    services::{CheckoutClient, Row, ShopError, TIERS, is_declined},
+};
 use crate::Metric;
 
 /// The customers have their own identities, and use the same request ids.
@@ -69,26 +72,36 @@ impl Order {
         Self { result, retries: self.retries + retries, was_postponed: true, ..self }
     }
 
-    /// Describes the order unless it has the right response and one row per tier, or none if its card is declined.
+    /// Describes the order unless it has the right response, one row per tier and the rows of its sellers, or none if its card is declined.
     pub fn violation(&self, rows: &[Row]) -> Option<Violation> {
         let Self { number, result, .. } = self;
-        let mut found = Vec::from_iter(rows.iter().filter(|row| row.order == *number).cloned());
+        let rows = rows.iter().filter(|row| row.order == *number).cloned();
+        let (mut found, of_sellers): (Vec<_>, Vec<_>) = rows.partition(|row| TIERS.contains(&&*row.tier));
         found.sort();
 
         let cents = found.first().map_or(0, |row| row.cents);
         let expected =
-            TIERS.map(|tier| Row { tier: tier.to_owned(), order: *number, charge: *number, cents });
+            TIERS.map(|tier| Row { tier: tier.to_owned(), order: *number, charge: *number, cents, step: 0 });
+
+        let sellers = Sellers::of_order(*number);
+        let has_allowed_holds = sellers.allow(&of_sellers, cents);
 
         let is_right = match result {
-            Ok(row) => *row == expected[0] && found == expected,
-            Err(CallError::App(ShopError::Declined)) => is_declined(*number) && found.is_empty(),
+            Ok(row) => {
+                *row == expected[0] && found == expected && has_allowed_holds && sellers.are_paid(&of_sellers)
+            }
+            Err(CallError::App(ShopError::Declined)) => {
+                is_declined(*number) && found.is_empty() && of_sellers.is_empty()
+            }
             Err(_) => false,
         };
         let can_finish = self.is_unfinished()
             && result.as_ref().is_err_and(|error| error.code() != Some(Code::FailedPrecondition))
             && found.is_sorted_by(|first, second| first < second)
-            && found.iter().all(|row| expected.contains(row));
+            && found.iter().all(|row| expected.contains(row))
+            && has_allowed_holds;
 
+        found.extend(of_sellers);
         let text = format!("order {number} has the result {result:?} and the rows {found:?}");
         (!is_right).then_some(Violation { can_finish, text })
     }

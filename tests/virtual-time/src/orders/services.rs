@@ -8,11 +8,14 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use rpcnet::prelude::*;
 use rpcnet_app::{App, AppBuilder, StartError};
 use rpcnet_cluster::ResilientClient;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
+
+use super::sellers::{HOLD, Sellers, capture_tier};
 
 /// The services of the shop, in the order of their calls.
 pub const TIERS: [&str; 3] = ["checkout", "payment", "shipping"];
@@ -48,14 +51,16 @@ impl ShopError {
 /// The effect of a method. It is also its response.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Row {
-    /// The service that has written the row.
+    /// The service that has written the row, or else `hold`, or `capture` and the seller.
     pub tier: String,
     /// The number of the order.
     pub order: u32,
-    /// The order for which the card was charged.
+    /// The order for which the card was charged, or the number of the hold that was created or captured.
     pub charge: u32,
     /// The price, which changes over time. All rows of an order must have the same one.
     pub cents: u32,
+    /// For a hold and its capture, the number of the request id of the step that holds. Otherwise 0.
+    pub step: u32,
 }
 
 /// Stores the rows.
@@ -66,6 +71,11 @@ pub trait Database: Send + Sync + 'static {
 
 pub(super) fn is_declined(order: u32) -> bool {
     order % 11 == 10
+}
+
+/// Returns a number that differs between the request ids of the steps of an order.
+fn number_of(request_id: Uuid) -> u32 {
+    request_id.as_fields().0
 }
 
 #[rpc_trait]
@@ -85,6 +95,13 @@ trait Payment {
         cents: u32,
         time: u32,
     ) -> Result<Row, ShopError>;
+
+    #[rpc(on_unknown = "rerun")]
+    async fn hold(&self, ctx: Context, request_id: Uuid, order: u32, cents: u32) -> Result<Row, ShopError>;
+
+    #[rpc(on_unknown = "rerun")]
+    async fn capture(&self, ctx: Context, request_id: Uuid, seller: u32, hold: Row)
+    -> Result<Row, ShopError>;
 
     #[rpc(read)]
     async fn price(&self) -> Result<u32, ShopError>;
@@ -122,14 +139,59 @@ impl<D: Database> Handler<D> {
     }
 
     async fn write(&self, ctx: &Context, order: u32, charge: u32, cents: u32) -> Result<Row, ShopError> {
+        self.write_row(ctx, Row { tier: self.tier.clone(), order, charge, cents, step: 0 }).await
+    }
+
+    async fn write_row(&self, ctx: &Context, row: Row) -> Result<Row, ShopError> {
         sleep(WORK).await;
         if self.is_broken.load(Relaxed) {
             return Err(ctx.not_executed(ShopError::Failed(format!("{} is broken", self.tier))));
         }
 
-        let row = self.database.commit(ctx, Row { tier: self.tier.clone(), order, charge, cents }).await?;
+        let row = self.database.commit(ctx, row).await?;
         sleep(WORK).await;
         Ok(row)
+    }
+
+    async fn pay_sellers(&self, ctx: &Context, order: u32, cents: u32) -> Result<(), ShopError> {
+        let kind = Sellers::of_order(order);
+        let sellers = kind.draw(self.version);
+
+        let payments = sellers.iter().map(|seller| self.pay_seller(ctx, order, cents, *seller));
+        let payments = Vec::from_iter(payments);
+        if kind == Sellers::Parallel {
+            join_all(payments).await.into_iter().collect::<Result<(), _>>()?;
+        } else {
+            for payment in payments {
+                payment.await?;
+            }
+        }
+
+        // This step makes no call for an order without sellers.
+        let payment = PaymentClient::new(self.client.clone());
+        let notify = |_| async {
+            for seller in &sellers {
+                payment.set_note(order, format!("seller {seller} is paid")).await?;
+            }
+            Ok(())
+        };
+        Ok(ctx.step("notify sellers", notify).await?)
+    }
+
+    async fn pay_seller(&self, ctx: &Context, order: u32, cents: u32, seller: u32) -> Result<(), ShopError> {
+        let payment = PaymentClient::new(self.client.clone());
+
+        let mut step = 0;
+        let hold = |id| {
+            step = number_of(id);
+            payment.hold(id, order, cents)
+        };
+        let hold = ctx.step(&format!("hold {seller}"), hold).await?;
+
+        // If the step has got the hold of another one, the row of the capture has two different numbers.
+        let hold = Row { step, ..hold };
+        ctx.step(&format!("capture {seller}"), |id| payment.capture(id, seller, hold.clone())).await?;
+        Ok(())
     }
 }
 
@@ -143,7 +205,12 @@ impl<D: Database> Checkout for Handler<D> {
             async move { ctx.step(&name, |_| payment.set_note(order, name.clone())).await }
         };
 
-        let cents = ctx.step(["price", "quote"][self.version as usize / 2], |_| payment.price()).await?;
+        let cents = ctx.step("price", |_| payment.price()).await?;
+        if order.is_multiple_of(7) {
+            // This step repeats the read above in one version, and makes no call in the next one.
+            let quote = |_| async { if self.version % 2 == 1 { payment.price().await } else { Ok(0) } };
+            ctx.step("quote", quote).await?;
+        }
         for item in 0..order % 3 {
             note(format!("item {item}")).await?;
         }
@@ -151,17 +218,15 @@ impl<D: Database> Checkout for Handler<D> {
             note("fraud check".into()).await?;
         }
 
-        // Only equal arguments show that a step was renamed.
+        // A rerun has other arguments, unless a step has recorded the time.
         let Row { charge, .. } = if order % 4 < 2 {
             ctx.step("charge", |id| payment.charge(id, order, cents, self.clock())).await?
         } else {
             let time =
                 ctx.record_step("time", |_| async { Ok(self.clock()) }).await.map_err(ShopError::failed)?;
-            ctx.step(["charge", "pay"][self.version as usize % 2], |id| {
-                payment.charge(id, order, cents, time)
-            })
-            .await?
+            ctx.step("charge", |id| payment.charge(id, order, cents, time)).await?
         };
+        self.pay_sellers(&ctx, order, cents).await?;
 
         let (ship, invoice) =
             (ctx.step("ship", |id| shipping.ship(id, order, charge, cents)), note("invoice".into()));
@@ -197,6 +262,15 @@ impl<D: Database> Payment for Handler<D> {
         } else {
             self.write(&ctx, order, order, cents).await
         }
+    }
+
+    async fn hold(&self, ctx: Context, request_id: Uuid, order: u32, cents: u32) -> Result<Row, ShopError> {
+        let number = number_of(request_id);
+        self.write_row(&ctx, Row { tier: HOLD.into(), order, charge: number, cents, step: number }).await
+    }
+
+    async fn capture(&self, ctx: Context, _: Uuid, seller: u32, hold: Row) -> Result<Row, ShopError> {
+        self.write_row(&ctx, Row { tier: capture_tier(seller), ..hold }).await
     }
 
     async fn price(&self) -> Result<u32, ShopError> {

@@ -256,7 +256,10 @@ mod tests {
     fn a_charge_without_an_order_is_wrong_only_if_it_is_repeated_or_final() {
         let can_finish = |error, charges| {
             Order::new(1, Err(error))
-                .violation(&vec![Row { tier: "payment".into(), order: 1, charge: 1, cents: 1 }; charges])
+                .violation(&vec![
+                    Row { tier: "payment".into(), order: 1, charge: 1, cents: 1, step: 0 };
+                    charges
+                ])
                 .unwrap()
                 .can_finish
         };
@@ -266,5 +269,32 @@ mod tests {
         assert!(!can_finish(status(Reason::StoreUnavailable), 2));
         assert!(!can_finish(status(Reason::DedupWindowExceeded), 1));
         assert!(!can_finish(CallError::App(ShopError::Failed(String::new())), 1));
+    }
+
+    /// Returns whether order 1 is right. It has the sellers 1 and 2, and in some versions 0. A capture is its seller, step and hold.
+    fn is_right(holds: &[u32], captures: &[(u32, u32, u32)]) -> bool {
+        let row = |tier: &str, step, charge| Row { tier: tier.into(), order: 1, charge, cents: 5, step };
+
+        let mut rows = TIERS.map(|tier| row(tier, 0, 1)).to_vec();
+        rows.extend(holds.iter().map(|&hold| row("hold", hold, hold)));
+        rows.extend(
+            captures.iter().map(|&(seller, step, hold)| row(&format!("capture {seller}"), step, hold)),
+        );
+        Order::new(1, Ok(rows[0].clone())).violation(&rows).is_none()
+    }
+
+    #[test]
+    fn each_seller_needs_one_capture_of_its_own_hold() {
+        let captures = [(1, 11, 11), (2, 12, 12)];
+        assert!(is_right(&[11, 12], &captures));
+        assert!(is_right(&[10, 11, 12], &captures), "a version without seller 0 has finished the order");
+
+        assert!(!is_right(&[11, 12], &[(1, 11, 11), (2, 12, 11)]), "one hold is captured twice");
+        assert!(!is_right(&[11, 12], &[(1, 11, 12), (2, 12, 11)]), "the holds are swapped");
+        assert!(!is_right(&[11, 12], &[(1, 11, 11), (2, 12, 12), (2, 12, 12)]), "a capture is repeated");
+        assert!(!is_right(&[11, 12], &captures[..1]), "a seller is not paid");
+        assert!(!is_right(&[11, 11, 12], &captures), "a hold is repeated");
+        assert!(!is_right(&[9, 10, 11, 12], &captures), "a hold has no seller");
+        assert!(!is_right(&[11], &captures), "a hold is missing");
     }
 }

@@ -136,7 +136,7 @@ async fn run(seed: u64, has_redis: bool) -> rpcnet::Result<Report> {
     let Size { orders, interval, pauses } = if sweep::is_complete() { COMPLETE } else { SHORT };
 
     let postgres = TestPostgres::spawn_with(&["max_connections=200"]);
-    postgres.sql("CREATE TABLE effects (tier text, number integer, charge integer, cents integer, id text, may_repeat boolean)");
+    postgres.sql("CREATE TABLE effects (tier text, number integer, charge integer, cents integer, step integer, id text, may_repeat boolean)");
 
     let folder = tempfile::tempdir()?;
     let roles = |group| (0..REPLICAS + 2 * pauses.len()).map(move |number| format!("{group}/{number}"));
@@ -207,15 +207,16 @@ async fn run(seed: u64, has_redis: bool) -> rpcnet::Result<Report> {
 
 /// Redis shares no transaction with the rows, so a real handler looks for its request id in a rerun. Only such rows are merged.
 async fn read_rows(url: &str) -> rpcnet::Result<Vec<Row>> {
-    let query = "SELECT tier, number, charge, cents FROM (SELECT *, \
-        row_number() OVER (PARTITION BY tier, number, charge, cents, id ORDER BY may_repeat) AS run FROM effects) runs \
+    let query = "SELECT tier, number, charge, cents, step FROM (SELECT *, \
+        row_number() OVER (PARTITION BY tier, number, charge, cents, step, id ORDER BY may_repeat) AS run FROM effects) runs \
         WHERE run = 1 OR NOT may_repeat";
     let rows = sqlx::query_as(query).fetch_all(&PgPool::connect(url).await?).await?;
-    let row = |(tier, order, charge, cents): (_, i32, i32, i32)| Row {
+    let row = |(tier, order, charge, cents, step): (_, i32, i32, i32, i32)| Row {
         tier,
         order: order.cast_unsigned(),
         charge: charge.cast_unsigned(),
         cents: cents.cast_unsigned(),
+        step: step.cast_unsigned(),
     };
     Ok(rows.into_iter().map(row).collect())
 }
@@ -231,9 +232,11 @@ impl Database for Postgres {
         let failed = |error: sqlx::Error| ctx.not_executed(ShopError::Failed(error.to_string()));
         let mut transaction = self.pool.begin().await.map_err(failed)?;
 
-        let insert = sqlx::query("INSERT INTO effects VALUES ($1, $2, $3, $4, $5, $6)").bind(&row.tier);
-        let insert =
-            insert.bind(row.order.cast_signed()).bind(row.charge.cast_signed()).bind(row.cents.cast_signed());
+        let mut insert =
+            sqlx::query("INSERT INTO effects VALUES ($1, $2, $3, $4, $5, $6, $7)").bind(&row.tier);
+        for number in [row.order, row.charge, row.cents, row.step] {
+            insert = insert.bind(number.cast_signed());
+        }
         let insert =
             insert.bind(ctx.request_id().map(String::from)).bind(ctx.is_rerun() && self.store.is_none());
         insert.execute(&mut *transaction).await.map_err(failed)?;
