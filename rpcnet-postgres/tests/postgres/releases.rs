@@ -1,5 +1,8 @@
 //! Tests with the databases that releases have written.
 
+#[path = "../../../rpcnet/fixtures/journals.rs"]
+#[expect(dead_code, reason = "the generator uses the rest")]
+mod journals;
 #[path = "../../../rpcnet/fixtures/orders.rs"]
 #[expect(dead_code, reason = "the generator uses the rest")]
 mod orders;
@@ -51,6 +54,7 @@ async fn records_of_f9a3adc4_are_replayed() {
 async fn records_since_17f69c7e_are_replayed_also_in_a_namespace_after_a_failover() {
     check_records_and_namespace("17f69c7e").await;
     check_records_and_namespace("f715cfd7").await;
+    check_records_and_namespace("71c31bd5").await;
 }
 
 async fn check_records_and_namespace(release: &str) {
@@ -134,10 +138,31 @@ fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
-    let postgres = TestPostgres::spawn();
-    postgres.sql(include_str!("../../fixtures/f715cfd7/orders.sql"));
+async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
+    for release in ["f715cfd7", "71c31bd5"] {
+        let postgres = TestPostgres::spawn();
+        postgres.sql(&read_fixture(release, "orders.sql"));
 
-    let url = format!("{}&namespace=orders&lease=1h&timeout=2min", postgres.url());
-    orders::check_retries(PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap()).await;
+        orders::check_retries(connect(&postgres, "orders").await).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn open_orders_of_71c31bd5_continue_from_their_journals() {
+    let postgres = TestPostgres::spawn();
+    postgres.sql(&read_fixture("71c31bd5", "journals.sql"));
+
+    // The clock of the generator was set to 2020, but not that of its database. A store that is younger than a journal has lost writes.
+    postgres.sql(
+        "UPDATE rpcnet_journals.record_store SET forgotten = to_timestamp(1500000000); \
+         UPDATE rpcnet_journals.versions SET part = 'lost 1500000000000000' WHERE part LIKE 'lost %'",
+    );
+
+    journals::check_retries(connect(&postgres, "journals").await).await;
+}
+
+async fn connect(postgres: &TestPostgres, namespace: &str) -> PostgresStore {
+    let url = format!("{}&namespace={namespace}&lease=1h&timeout=2min", postgres.url());
+    PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap()
 }

@@ -3,6 +3,9 @@
 #[path = "../../../../fixtures/aliases.rs"]
 mod aliases;
 mod equal_arguments;
+#[path = "../../../../fixtures/journals.rs"]
+#[expect(dead_code, reason = "the generator uses the rest")]
+mod journals;
 #[path = "../../../../fixtures/orders.rs"]
 #[expect(dead_code, reason = "the generator uses the rest")]
 mod orders;
@@ -123,7 +126,7 @@ const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsN
 const NEW_IDENTITY: [Caller; 3] = [Caller::Token, Caller::CommonName, Caller::TokenAndUri];
 
 async fn records_since_92f950c_are_replayed(kind: StoreKind) {
-    for release in ["92f950c", "f9a3adc4", "17f69c7e", "f715cfd7"] {
+    for release in ["92f950c", "f9a3adc4", "17f69c7e", "f715cfd7", "71c31bd5"] {
         with_store(kind, release, limits(), async |store| {
             let server = start_server(store).await;
             repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;

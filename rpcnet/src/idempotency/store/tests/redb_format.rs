@@ -7,7 +7,7 @@ use redb::{
 };
 use tempfile::TempDir;
 
-use super::{Encoding, aliases, limits, orders, read_fixture, start_server};
+use super::{Encoding, aliases, journals, limits, orders, read_fixture, start_server};
 use crate::{
     CacheLimits,
     store::{RecordStore as _, RedbStore, StoreError},
@@ -181,6 +181,7 @@ fn tables_of_the_application_are_kept() {
 async fn aliases_since_17f69c7e_lead_to_their_records() {
     check_aliases("17f69c7e").await;
     check_aliases("f715cfd7").await;
+    check_aliases("71c31bd5").await;
 }
 
 async fn check_aliases(release: &str) {
@@ -199,10 +200,22 @@ async fn check_aliases(release: &str) {
 
 #[tokio::test]
 #[cfg_attr(not(unix), ignore = "needs an `Instant` from before the start of the machine")]
-async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("orders");
-    fs::write(&path, unpack_file("f715cfd7", "orders.redb.gz")).unwrap();
+async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
+    for release in ["f715cfd7", "71c31bd5"] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("orders");
+        fs::write(&path, unpack_file(release, "orders.redb.gz")).unwrap();
 
-    orders::check_retries(RedbStore::open(path, limits()).unwrap()).await;
+        orders::check_retries(RedbStore::open(path, limits()).unwrap()).await;
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(unix), ignore = "needs an `Instant` from before the start of the machine")]
+async fn open_orders_of_71c31bd5_continue_from_their_journals() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("journals");
+    fs::write(&path, unpack_file("71c31bd5", "journals.redb.gz")).unwrap();
+
+    journals::check_retries(RedbStore::open(path, limits()).unwrap()).await;
 }

@@ -6,9 +6,9 @@ use data_encoding::HEXLOWER;
 use uuid::Uuid;
 
 use super::{
-    Caller, Case, Encoding, NEW_IDENTITY, SAME_IDENTITY, TestRedis, call, client, limits, orders,
+    Caller, Case, Encoding, NEW_IDENTITY, SAME_IDENTITY, TestRedis, call, client, journals, limits, orders,
     read_fixture, recorded_result,
-    redis_dump::{dump, query},
+    redis_dump::{dump, is_binary, query},
     repeat_calls, request_id, start_server,
 };
 use crate::{
@@ -49,8 +49,8 @@ fn load(redis: &TestRedis, dump: &str) {
     let mut commands = redis::pipe();
     for entry in entries(dump) {
         match entry {
-            ["hash", key, "a", response] => {
-                commands.hset(key, "a", HEXLOWER.decode(response.as_bytes()).unwrap())
+            ["hash", key, field, value] if is_binary(field) => {
+                commands.hset(key, field, HEXLOWER.decode(value.as_bytes()).unwrap())
             }
             ["hash", key, field, value] => commands.hset(key, field, value),
             [_, key, member, score] => commands.zadd(key, member, score),
@@ -118,8 +118,8 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn scripts_of_92f950c_and_f9a3adc4_share_the_keys_with_this_release() {
-    for release in ["92f950c", "f9a3adc4"] {
+async fn scripts_of_earlier_releases_share_the_keys_with_this_release() {
+    for release in ["92f950c", "f9a3adc4", "71c31bd5"] {
         let redis = TestRedis::start(&[]);
         let new = redis.connect_store(settings(limits())).await;
         let old =
@@ -263,6 +263,7 @@ async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
 async fn a_namespace_since_17f69c7e_keeps_its_records_and_its_cluster() {
     check_namespace("17f69c7e").await;
     check_namespace("f715cfd7").await;
+    check_namespace("71c31bd5").await;
 }
 
 async fn check_namespace(release: &str) {
@@ -281,9 +282,25 @@ async fn check_namespace(release: &str) {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn open_orders_of_f715cfd7_continue_from_their_log_of_steps() {
-    let redis = TestRedis::start(&[]);
-    load(&redis, &read_text("f715cfd7", "orders.redis"));
+async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
+    for release in ["f715cfd7", "71c31bd5"] {
+        let redis = TestRedis::start(&[]);
+        load(&redis, &read_text(release, "orders.redis"));
 
-    orders::check_retries(redis.connect_store(settings(limits())).await).await;
+        orders::check_retries(redis.connect_store(settings(limits())).await).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn open_orders_of_71c31bd5_continue_from_their_journals() {
+    let redis = TestRedis::start(&[]);
+    load(&redis, &read_text("71c31bd5", "journals.redis"));
+
+    // An upgrade does not restart Redis. The history of the generator's instance would look like a restart, which can lose entries.
+    let replication: String = query(&redis.url(), &["INFO", "replication"]);
+    let history = replication.lines().find_map(|line| line.strip_prefix("master_replid:")).unwrap();
+    query::<()>(&redis.url(), &["HSET", "{rpcnet}:meta", "history", history]);
+
+    journals::check_retries(redis.connect_store(settings(limits())).await).await;
 }
