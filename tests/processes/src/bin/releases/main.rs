@@ -20,6 +20,9 @@ mod history;
 #[cfg(target_os = "linux")]
 mod node;
 
+#[cfg(target_os = "linux")]
+const RELEASES: &str = include_str!("../../../../releases/releases.txt");
+
 /// Rolls a cluster from each release to the current code and back, under load.
 #[cfg(target_os = "linux")]
 #[derive(clap::Parser)]
@@ -27,6 +30,10 @@ struct Args {
     /// Only use the last release
     #[arg(long)]
     last: bool,
+    /// Only use the release with this line in `releases.txt`. Can be repeated
+    #[arg(long = "release", value_name = "COMMIT", conflicts_with = "last")]
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(RELEASES.split_whitespace()))]
+    releases: Vec<String>,
     /// Run as a node. It reads these values itself, because it is also built with the dependencies of a release
     #[arg(long, hide = true, num_args = 1..)]
     node: Option<Vec<String>>,
@@ -49,7 +56,9 @@ fn main() -> rpcnet::Result<()> {
         return app::main();
     }
 
-    let releases = include_str!("../../../../releases/releases.txt").split_whitespace().rev();
+    let is_selected =
+        |release: &&str| args.releases.is_empty() || args.releases.iter().any(|other| other == release);
+    let releases = RELEASES.split_whitespace().rev().filter(is_selected);
     for release in releases.take(if args.last { 1 } else { usize::MAX }) {
         let node = build::build_node(release)?;
 
