@@ -68,7 +68,10 @@ async fn check_records_and_namespace(release: &str) {
     let versions = read_versions();
 
     assert_replays(&postgres, "rpcnet_shop", &format!("{}&namespace=shop", postgres.url())).await;
-    assert_eq!(read_versions(), versions, "the timeline and the name of the cluster");
+
+    // The timeline and the name of the cluster stay, and the server adds its window.
+    let window = PostgresSettings::default().window.as_millis();
+    assert_eq!(read_versions(), format!("{versions}\nwindow {window}|0"));
 }
 
 async fn assert_replays(postgres: &TestPostgres, schema: &str, url: &str) {

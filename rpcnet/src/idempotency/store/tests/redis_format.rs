@@ -91,7 +91,7 @@ async fn same_calls_write_the_same_keys_as_f9a3adc4() {
     let redis = TestRedis::start(&[]);
 
     // These fields describe the instance of Redis, which the test has flushed, or only feed its metrics.
-    let of_instance = [" history ", " evictions ", " lost_at ", " loss ", " stat_"];
+    let of_instance = [" history ", " process ", " evictions ", " lost_at ", " loss ", " stat_"];
     let of_records = |mut entries: Vec<String>| {
         entries.retain(|entry| !of_instance.iter().any(|field| entry.contains(field)));
         entries
@@ -110,7 +110,7 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
     // Only the orders contain a map.
     assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), 3);
-    let further_fields = [" w ", " history ", " evictions ", " lost_at ", " loss ", " stat_"];
+    let further_fields = [" w ", " history ", " process ", " evictions ", " lost_at ", " loss ", " stat_"];
     written.retain(|entry| !further_fields.iter().any(|field| entry.contains(field)));
     assert_eq!(written, comparable_entries(&read_text("92f950c", "records.redis")));
     assert_eq!(version, ["hash {rpcnet}:meta version 1"]);
