@@ -99,16 +99,23 @@ async fn assert_replays(postgres: &TestPostgres, schema: &str, url: &str) {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn same_calls_write_the_same_rows_as_f9a3adc4() {
-    const ROWS: &str = "SELECT id, fingerprint, value_fingerprint, is_rerun, state, response FROM rpcnet.records ORDER BY id";
+async fn same_calls_write_the_same_rows_as_f9a3adc4_with_further_value_fingerprints() {
+    const ROWS: &str = "SELECT id, fingerprint, is_rerun, state, response FROM rpcnet.records ORDER BY id";
+    const VALUES: &str =
+        "SELECT id, value_fingerprint FROM rpcnet.records WHERE value_fingerprint <> fingerprint";
 
     let postgres = restore();
-    let released = postgres.sql(ROWS);
+    let (released, released_values) = (postgres.sql(ROWS), postgres.sql(VALUES));
     postgres.sql("TRUNCATE rpcnet.records, rpcnet.renewals");
 
     let server = start_server(&postgres.url()).await;
     server.record(Encoding::Bincode, &|channel| channel).await;
     assert_eq!(postgres.sql(ROWS), released);
+
+    let values = postgres.sql(VALUES);
+    assert_eq!(released_values.lines().count(), 3, "only the orders contain a map");
+    assert!(released_values.lines().all(|row| values.contains(row)), "{released_values}\n\n{values}");
+    assert_eq!(values.lines().count(), released.lines().count());
 }
 
 #[tokio::test]

@@ -120,6 +120,9 @@ async fn repeat_calls(
     }
 }
 
+/// The number of records that the calls of the fixtures leave in one encoding.
+const RECORDS: usize = 19;
+
 const ENCODINGS: &[Encoding] = &[Encoding::Bincode, Encoding::Postcard, Encoding::Json];
 /// The callers that had the same identity in `2b7d8f3`, and the remaining ones.
 const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsName];

@@ -7,7 +7,7 @@ use redb::{
 };
 use tempfile::TempDir;
 
-use super::{Encoding, aliases, journals, limits, orders, read_fixture, start_server};
+use super::{Encoding, RECORDS, aliases, journals, limits, orders, read_fixture, start_server};
 use crate::{
     CacheLimits,
     store::{RecordStore as _, RedbStore, StoreError},
@@ -97,7 +97,7 @@ async fn same_calls_write_the_same_tables_as_92f950c() {
 }
 
 #[tokio::test]
-async fn same_calls_write_the_same_tables_and_value_fingerprints_as_f9a3adc4() {
+async fn same_calls_write_the_same_tables_as_f9a3adc4_with_further_value_fingerprints() {
     let folder = TempDir::new().unwrap();
     let (written, released) = record_beside(&folder, "f9a3adc4").await;
     assert_eq!(dump(&written), dump(&released));
@@ -105,7 +105,8 @@ async fn same_calls_write_the_same_tables_and_value_fingerprints_as_f9a3adc4() {
     let values =
         |database| rows::<u128, (u128, u128)>(database, VALUES.name(), |id, row| format!("{id} {row:?}"));
     assert_eq!(values(&released).len(), 3, "only the orders contain a map");
-    assert_eq!(values(&written), values(&released));
+    assert_eq!(&values(&written) & &values(&released), values(&released));
+    assert_eq!(values(&written).len(), RECORDS);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use data_encoding::HEXLOWER;
 use uuid::Uuid;
 
 use super::{
-    Caller, Case, Encoding, NEW_IDENTITY, SAME_IDENTITY, TestRedis, call, client, journals, limits, orders,
-    read_fixture, recorded_result,
+    Caller, Case, Encoding, NEW_IDENTITY, RECORDS, SAME_IDENTITY, TestRedis, call, client, journals, limits,
+    orders, read_fixture, recorded_result,
     redis_dump::{dump, is_binary, query},
     repeat_calls, request_id, start_server,
 };
@@ -87,7 +87,7 @@ async fn record_like(redis: &TestRedis, release: &str) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn same_calls_write_the_same_keys_as_f9a3adc4() {
+async fn same_calls_write_the_same_keys_as_f9a3adc4_with_further_value_fingerprints() {
     let redis = TestRedis::start(&[]);
 
     // These fields describe the instance of Redis, which the test has flushed, or only feed its metrics.
@@ -97,8 +97,13 @@ async fn same_calls_write_the_same_keys_as_f9a3adc4() {
         entries
     };
 
-    let released = comparable_entries(&read_text("f9a3adc4", "records.redis"));
-    assert_eq!(of_records(record_like(&redis, "f9a3adc4").await), of_records(released));
+    let released = of_records(comparable_entries(&read_text("f9a3adc4", "records.redis")));
+    let mut written = of_records(record_like(&redis, "f9a3adc4").await);
+
+    // The release has a value fingerprint only for the three orders, which contain a map. Those must be equal.
+    let further = written.extract_if(.., |entry| entry.contains(" v ") && !released.contains(entry));
+    assert_eq!(further.count(), RECORDS - 3);
+    assert_eq!(written, released);
 }
 
 #[tokio::test]
@@ -108,8 +113,7 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
 
     let mut written = record_like(&redis, "92f950c").await;
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
-    // Only the orders contain a map.
-    assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), 3);
+    assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), RECORDS);
     let further_fields = [" w ", " history ", " process ", " evictions ", " lost_at ", " loss ", " stat_"];
     written.retain(|entry| !further_fields.iter().any(|field| entry.contains(field)));
     assert_eq!(written, comparable_entries(&read_text("92f950c", "records.redis")));
