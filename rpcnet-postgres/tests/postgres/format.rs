@@ -8,9 +8,9 @@ use crate::bank::*;
 const SCHEMA_1: &str = include_str!("../../fixtures/records-1/schema.sql");
 const ROWS_1: &str = include_str!("../../fixtures/records-1/rows.sql");
 
-/// Selects the columns that do not depend on the time.
+/// Selects the columns that do not depend on the time. `releases` compares the value fingerprints, of which 0.2.5 has another form.
 const STABLE_COLUMNS: &str =
-    "SELECT id, fingerprint, value_fingerprint, is_rerun, state, response FROM rpcnet.records ORDER BY id";
+    "SELECT id, fingerprint, is_rerun, state, response FROM rpcnet.records ORDER BY id";
 
 #[test]
 fn the_schema_starts_with_the_statements_of_version_1() {
