@@ -277,6 +277,19 @@ async fn a_promotion_is_no_loss_if_the_url_declares_it() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
+async fn a_restart_without_the_declared_settings_is_a_loss() {
+    let mut redis = RedisNode::start("");
+    redis.run("CONFIG SET appendonly yes appendfsync always");
+    let shop = Shop::start(&redis, "&lossless=true").await;
+
+    redis.run("SAVE");
+    shop.interrupt_order().await;
+    redis.start_again();
+    shop.assert_refuses_retry().await;
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_flush_is_a_loss_although_the_url_declares_none() {
     let redis = RedisNode::start(DURABLE);
     let shop = Shop::start(&redis, "&lossless=true").await;

@@ -220,8 +220,10 @@ local function detect_loss()
     local has_restarted = last[1] ~= history and (is_promoted or process == '' or last[4] ~= process)
     -- The first server of this release finds no earlier state. Later, the data must be from before its start.
     local has_earlier_data = last[1] or (header[1] and operation ~= 'open')
+    -- Redis can return with other settings than those that the server has checked at its start.
+    local has_kept_writes = is_lossless and not string.find(info('persistence'), 'aof_enabled:0')
 
-    if has_restarted and has_earlier_data and not is_lossless then
+    if has_restarted and has_earlier_data and not has_kept_writes then
         record_loss('restart')
         if is_promoted then doubt_former_primary() end
     -- The count starts again with the process, so it does not show the last evictions before a restart.
