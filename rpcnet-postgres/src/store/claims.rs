@@ -44,7 +44,7 @@ pub(super) struct ClaimArguments {
     permits_rerun: bool,
 }
 
-/// What the transaction of a retry does with a record that it has created.
+/// Selects whether the transaction of a retry keeps a record that it has created.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewRecord {
     Keep,

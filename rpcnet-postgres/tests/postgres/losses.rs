@@ -124,6 +124,19 @@ async fn a_restore_is_a_loss_although_the_url_declares_none() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_loss_after_a_journal_of_release_0_2_4_is_found() {
+    let postgres = start_postgres();
+    let mut shop = Shop::start(&postgres, "").await;
+    interrupt(shop.start_run().await).await;
+
+    postgres.sql(&format!(
+        "{READ_COMMITTED}; UPDATE rpcnet.records SET token = 0; SELECT rpcnet.mark_restored()"
+    ));
+    shop.assert_refuses_charge().await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn settings_that_can_lose_writes_contradict_the_declaration() {
     let postgres = TestPostgres::spawn_with(&["fsync=on", "synchronous_commit=off"]);
     assert!(connect(&postgres, "&lossless=true").await.unwrap_err().contains("a crash can lose writes"));

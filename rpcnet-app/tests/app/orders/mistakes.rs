@@ -96,25 +96,68 @@ async fn a_future_that_retries_its_keyed_call_gets_its_response_from_the_journal
 }
 
 #[tokio::test(start_paused = true)]
-async fn keyed_calls_of_a_future_do_not_run_again_in_another_order() {
-    let mut shop = Shop::with_shared_store().await;
-    for (amounts, can_ship) in [([5, 6], false), ([6, 5], true), ([5, 6], true)] {
-        shop.services.0.lock().can_ship = can_ship;
+async fn equal_keyed_calls_of_a_future_do_not_run_again_in_another_order() {
+    async fn deploy(shop: &mut Shop, sellers: [u128; 2]) {
         shop.deploy(move |ctx, tiers| async move {
             let tiers = &tiers;
             let pay = |_| async move {
-                for cents in amounts {
-                    tiers.charge(Uuid::from_u128(cents.into()), cents).await?;
-                }
+                let [first, second] = sellers.map(|seller| tiers.charge(Uuid::from_u128(seller), 5));
+                let (first, _) = tokio::join!(biased; first, second);
+                first?;
                 Ok(tiers.set_shipped().await.and(Ok(0))?)
             };
             Ok(ctx.record_step("sellers", pay).await?)
         })
         .await;
-
-        assert_eq!(shop.place().await.is_ok(), can_ship && amounts == [5, 6]);
     }
-    shop.assert_finishes(&[5, 6]).await;
+
+    let mut shop = Shop::with_shared_store().await;
+    deploy(&mut shop, [1, 2]).await;
+    shop.assert_incomplete(Code::Unavailable).await;
+
+    deploy(&mut shop, [2, 1]).await;
+    shop.assert_incomplete(Code::FailedPrecondition).await;
+    assert_eq!(shop.services.0.lock().charges, [5, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_future_cannot_retry_its_way_to_another_keyed_method() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.interrupt(SECOND, async |ctx, tiers| {
+        let (tiers, is_rerun) = (&tiers, ctx.is_rerun());
+        let pay = |id| async move {
+            if !is_rerun {
+                tiers.charge(id, 5).await?;
+                return Err("not ready".into());
+            }
+            tiers.hold(id, 5).await.unwrap_err();
+            Ok(tiers.hold(id, 5).await?)
+        };
+        Ok(ctx.record_step("pay", pay).await?)
+    })
+    .await;
+
+    shop.assert_incomplete(Code::FailedPrecondition).await;
+    assert_eq!(shop.services.0.lock().holds, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_future_starts_no_fallback_for_a_keyed_call_that_it_has_dropped() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.deploy(async |ctx, tiers| {
+        let tiers = &tiers;
+        let pay = |id| async move {
+            if tokio::time::timeout(SECOND / 2, tiers.charge(id, SLOW)).await.is_err() {
+                tiers.tip(9).await?;
+            }
+            Ok(0)
+        };
+        Ok(ctx.record_step("pay", pay).await?)
+    })
+    .await;
+
+    shop.assert_incomplete(Code::Unavailable).await;
+    assert_eq!(shop.services.0.lock().charges, [SLOW]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -113,8 +113,8 @@ impl Context {
     /// The future runs again only if no value was stored: after its error, after a crash, or if the results of the request exceed
     /// 1 MiB. It has the same id in each run, so give that to a provider as the idempotency key. **Another `name` has another id.**
     ///
-    /// The first keyed call of a generated client in the future gets that id, as in a [step](Self::step). Further keyed calls keep their
-    /// own ids. They and the calls of plain methods are sent again whenever the future runs again.
+    /// The first keyed call of a generated client in the future gets that id, as in a [step](Self::step). Further keyed calls wait for
+    /// its response, and keep their own ids. They and the calls of plain methods are sent again whenever the future runs again.
     ///
     /// ```
     /// # use rpcnet::prelude::*;
@@ -143,7 +143,7 @@ impl Context {
             )
         };
 
-        let (index, recorded) = step.look_up(CallId::FUTURE, None)?;
+        let (index, recorded) = step.look_up(CallId::FUTURE, None, None)?;
         let response = if let Some(response) = recorded {
             response
         } else {

@@ -62,6 +62,9 @@ pub(super) struct Step {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Call {
     pub(super) id: CallId,
+    /// The request id that the function of the step has given to a keyed call. Release 0.2.4 omits it.
+    #[serde(default)]
+    pub(super) given_id: Option<Uuid>,
     /// Whether its step has finished without another call of the method. Only then do other arguments still mean this call.
     pub(super) is_unique: bool,
     /// `Some` if the call may have taken effect.
@@ -217,10 +220,11 @@ impl Journal {
         calls.map(move |(index, call)| (CallIndex { step, call: index }, call))
     }
 
-    pub(super) fn add_call(&mut self, step: usize, id: CallId) -> CallIndex {
+    pub(super) fn add_call(&mut self, step: usize, id: CallId, given_id: Option<Uuid>) -> CallIndex {
         let calls = &mut self.steps[step].calls;
         calls.push(Call {
             id,
+            given_id,
             is_unique: false,
             sent_at: None,
             rejected_at: None,
@@ -339,7 +343,9 @@ mod tests {
 
         journal.header.sequence = 0;
         let further_fields = r#""gap_since":null,"has_loss":false,"sequence_sum":1"#;
-        let expected = ENTRY.replace(r#""gap_since":null"#, further_fields);
+        let expected = ENTRY
+            .replace(r#""gap_since":null"#, further_fields)
+            .replace(r#""is_unique""#, r#""given_id":null,"is_unique""#);
         assert_eq!(journal.single_entry(UnixTime(9)).encode(), stored(&expected));
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::journal::{CallId, CallIndex, CallKind};
+use super::journal::{Call, CallId, CallIndex, CallKind};
 
 const UNREPEATABLE: &str = "a step can call one keyed method, and methods with `read` or `idempotent`";
 
@@ -37,8 +37,8 @@ pub(super) struct MadeCalls {
 #[derive(Debug, Clone, Copy)]
 struct KeyedCall {
     id: CallId,
-    /// The one that the function has given to it.
-    request_id: Option<Uuid>,
+    given_id: Option<Uuid>,
+    /// Its place in the journal. `None` if the journal has refused it.
     index: Option<CallIndex>,
     /// Whether another call of the function may have come first in an earlier run.
     may_be_reordered: bool,
@@ -53,24 +53,28 @@ pub(super) enum Handling {
     PassThrough,
     /// Fails it with this message.
     Refuse(&'static str),
+    /// Fails it and the whole run, because its first keyed call may have got the result of this one.
+    Reordered,
 }
 
 impl MadeCalls {
-    /// `id` is `None` if the method is neither keyed nor idempotent.
-    pub(super) fn add(&mut self, step: StepKind, id: Option<CallId>, request_id: Option<Uuid>) -> Handling {
+    /// `id` is `None` if the method is neither keyed nor idempotent. `given_id` is the request id, unless the client has generated it.
+    ///
+    /// The first keyed call of a future must have ended before a further one is added.
+    pub(super) fn add(&mut self, step: StepKind, id: Option<CallId>, given_id: Option<Uuid>) -> Handling {
         self.has_call = true;
 
         match (id, step) {
-            (Some(id), _) if id.kind == CallKind::Keyed => self.add_keyed(step, id, request_id),
+            (Some(id), _) if id.kind == CallKind::Keyed => self.add_keyed(step, id, given_id),
             (Some(id), _) => Handling::Record(id),
             (None, StepKind::Future) => Handling::PassThrough,
             (None, StepKind::Calls) => Handling::Refuse(UNREPEATABLE),
         }
     }
 
-    fn add_keyed(&mut self, step: StepKind, id: CallId, request_id: Option<Uuid>) -> Handling {
+    fn add_keyed(&mut self, step: StepKind, id: CallId, given_id: Option<Uuid>) -> Handling {
         let Some(first) = self.keyed_call else {
-            self.keyed_call = Some(KeyedCall { id, request_id, index: None, may_be_reordered: false });
+            self.keyed_call = Some(KeyedCall { id, given_id, index: None, may_be_reordered: false });
             self.lacks_keyed_response = true;
             return Handling::Record(id);
         };
@@ -79,28 +83,25 @@ impl MadeCalls {
         }
 
         // The future retries its call. Outside of the step, its server would look for another record, and run it again.
-        if (first.id.method, first.request_id) == (id.method, request_id) {
-            return match first.id == id {
-                true => Handling::Record(id),
-                false => Handling::Refuse(
-                    "the step has used this request id with other arguments; give each call its own step",
-                ),
-            };
+        let has_same_id = given_id.is_some() && (first.id.method, first.given_id) == (id.method, given_id);
+        if has_same_id && first.id == id && first.index.is_some() {
+            return Handling::Record(id);
         }
 
         // A rerun repeats the failed call, and a fallback would take effect beside it.
-        if self.failed.contains(&first.id) {
+        if self.lacks_keyed_response {
             return Handling::Refuse(
-                "the first keyed call of the step has failed, so a further one must not start",
+                "the first keyed call of the step has no response, so a further one must not start",
             );
         }
+        if has_same_id {
+            return Handling::Refuse(
+                "the step has used this request id with other arguments; give each call its own step",
+            );
+        }
+
         // This call may have run under the id of the step, and would run again under its own.
-        if first.may_be_reordered {
-            return Handling::Refuse(
-                "the first keyed call of the step differs from that of an earlier run; give each keyed call its own step",
-            );
-        }
-        Handling::PassThrough
+        if first.may_be_reordered { Handling::Reordered } else { Handling::PassThrough }
     }
 
     /// Returns the place of the first keyed call in the journal, once it has one.
@@ -109,11 +110,14 @@ impl MadeCalls {
     }
 
     /// Notes that the first keyed call has this place, where the journal has the call `recorded`.
-    pub(super) fn handle_keyed_index(&mut self, index: CallIndex, recorded: CallId, step_id: Uuid) {
+    pub(super) fn handle_keyed_index(&mut self, index: CallIndex, recorded: &Call) {
         let Some(call) = &mut self.keyed_call else { return };
 
         call.index = Some(index);
-        call.may_be_reordered = recorded != call.id && call.request_id != Some(step_id);
+        call.may_be_reordered = match (recorded.given_id, call.given_id) {
+            (Some(recorded), Some(given)) => recorded != given,
+            _ => recorded.id != call.id,
+        };
     }
 
     pub(super) fn handle_response(&mut self, id: CallId) {

@@ -33,6 +33,8 @@ pub(super) struct OpenStep {
     pub(super) index: usize,
     pub(super) id: Uuid,
     calls: Mutex<MadeCalls>,
+    /// Held while the first keyed call of a future runs.
+    keyed_turn: tokio::sync::Mutex<()>,
 }
 
 impl OpenStep {
@@ -46,7 +48,14 @@ impl OpenStep {
 
         let index = request.steps.run.lock().start_step(name, request.has_committed())?;
         let id = request.steps.key().step_id(name);
-        Ok(Arc::new(Self { context: context.clone(), kind, index, id, calls: Mutex::default() }))
+        Ok(Arc::new(Self {
+            context: context.clone(),
+            kind,
+            index,
+            id,
+            calls: Mutex::default(),
+            keyed_turn: tokio::sync::Mutex::default(),
+        }))
     }
 
     fn request(&self) -> &RequestWithSteps {
@@ -59,6 +68,7 @@ impl OpenStep {
 
     /// Polls the function of the step. With a wrapper of its future, the compiler cannot prove `Send` for some closures of handlers.
     pub(super) fn enter<T>(self: &Arc<Self>, poll: impl FnOnce() -> T) -> T {
+        self.run().handle_poll();
         STEP.sync_scope(Some(self.clone()), || self.context.enter(poll))
     }
 
@@ -69,14 +79,20 @@ impl OpenStep {
 
     /// Returns an error if the function has made no call, although an earlier attempt has left one without a response.
     pub(super) fn check_may_be_empty(&self) -> Result<(), Status> {
-        let mut run = self.run();
+        let run = self.run();
         if !run.has_unanswered_effect(self.index) && !run.logged_only.contains(&self.id) {
             return Ok(());
         }
 
-        let problem = "has made no call, but its earlier call has no response and may have taken effect";
+        drop(run);
+        Err(self.fail("has made no call, but its earlier call has no response and may have taken effect"))
+    }
+
+    /// Ends the run for a problem that a retry alone does not repair.
+    fn fail(&self, problem: &str) -> Status {
+        let mut run = self.run();
         let status = statuses::step_failed(run.name_of(self.index), problem);
-        Err(run.fail(self.index, status, None))
+        run.fail(self.index, status, None)
     }
 
     pub(super) fn take_calls(&self) -> MadeCalls {
@@ -95,6 +111,7 @@ impl OpenStep {
     pub(super) fn look_up(
         &self,
         id: CallId,
+        given_id: Option<Uuid>,
         method: Option<&MethodLayout>,
     ) -> Result<(CallIndex, Option<Response>), Status> {
         let is_keyed = id.kind == CallKind::Keyed;
@@ -103,10 +120,10 @@ impl OpenStep {
         // A retry within a future needs the age and the response of its first attempt.
         let index = match calls.keyed_index() {
             Some(index) if is_keyed => index,
-            _ => run.find_call(self.index, id)?,
+            _ => run.find_call(self.index, id, given_id)?,
         };
         if is_keyed {
-            calls.handle_keyed_index(index, run.journal.call(index).id, self.id);
+            calls.handle_keyed_index(index, run.journal.call(index));
         }
 
         let (name, call) = (run.name_of(self.index), run.journal.call(index));
@@ -114,7 +131,7 @@ impl OpenStep {
         if call.id != id && call.response.is_some() {
             steps.warn(
                 name,
-                "a step has other arguments than in an earlier run, and gets the recorded result",
+                "a step has other arguments than in an earlier run, or another version of their types, and gets the recorded result",
             );
         }
         Ok((index, call.response.as_ref().and_then(|recorded| encoding::decode_response(method, recorded))))
@@ -147,23 +164,35 @@ impl OpenStep {
         send: SendCall<'_>,
     ) -> Result<Response, Status> {
         let id = encoding::call_id(self.request().steps.key().request_id, &request);
-        let handling = self.calls.lock().add(self.kind, id, request.request_id);
+        let given_id = if is_id_generated { None } else { request.request_id };
+
+        // A further keyed call may start only if the journal has the first one for good, so that a rerun can recognize it.
+        let takes_turn = self.kind == StepKind::Future && request.request_id.is_some();
+        let turn = if takes_turn { Some(self.keyed_turn.lock().await) } else { None };
+
+        let handling = self.calls.lock().add(self.kind, id, given_id);
         let id = match handling {
             Handling::Record(id) => id,
-            Handling::PassThrough => return self.pass_through(request, send).await,
+            Handling::PassThrough => {
+                drop(turn);
+                return STEP.scope(None, async { send(request).await }).await;
+            }
             Handling::Refuse(message) => {
                 return Err(statuses::refused_call(message).with_context(&request.name));
             }
+            Handling::Reordered => {
+                return Err(self.fail("has begun with another keyed call than in an earlier run; give each keyed call its own step"));
+            }
         };
 
-        if id.kind == CallKind::Keyed && !is_id_generated && request.request_id != Some(self.id) {
+        if id.kind == CallKind::Keyed && given_id.is_some_and(|given| given != self.id) {
             self.warn(
                 "a step calls with another request id than its own, which is replaced; pass the id that its function gets",
             );
         }
 
         let method = request.layout;
-        let result = self.replay_or_send(id, request, send).await;
+        let result = self.replay_or_send(id, given_id, request, send).await;
 
         let mut calls = self.calls.lock();
         match result {
@@ -179,24 +208,15 @@ impl OpenStep {
         Ok(response)
     }
 
-    async fn pass_through(&self, request: Request, send: SendCall<'_>) -> Result<Response, Status> {
-        // A rerun must find out which keyed call came first, even if that one is still running, and then fails.
-        let keyed_index = self.calls.lock().keyed_index();
-        if let (Some(index), Some(_)) = (keyed_index, request.request_id) {
-            self.run().keep_call(index);
-            self.save().await?;
-        }
-        STEP.scope(None, async { send(request).await }).await
-    }
-
     /// Returns the same as `send`.
     async fn replay_or_send(
         self: &Arc<Self>,
         id: CallId,
+        given_id: Option<Uuid>,
         mut request: Request,
         send: SendCall<'_>,
     ) -> Result<(Response, bool), Status> {
-        let (index, recorded) = self.look_up(id, request.layout)?;
+        let (index, recorded) = self.look_up(id, given_id, request.layout)?;
         if let Some(recorded) = recorded {
             return Ok((recorded, false));
         }

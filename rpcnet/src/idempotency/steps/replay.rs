@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use uuid::Uuid;
+
 use super::journal::{CallId, CallIndex, CallKind, Journal};
 
 /// The parts of a journal that one run has used.
@@ -94,6 +96,7 @@ impl Replay {
         journal: &mut Journal,
         step: usize,
         id: CallId,
+        given_id: Option<Uuid>,
     ) -> Result<CallIndex, &'static str> {
         let index = match self.take_recorded(step, id) {
             Some(index) => index,
@@ -101,7 +104,7 @@ impl Replay {
             None if self.displaced.contains(&id) => {
                 return Err("would repeat the call of another step in an earlier run, and was not run");
             }
-            None => journal.add_call(step, id),
+            None => journal.add_call(step, id, given_id),
         };
 
         let recorded = journal.call(index).id;

@@ -34,7 +34,7 @@ pub(super) struct Run {
     pub(super) has_earlier_steps: bool,
     replay: Replay,
     last_reached: Option<usize>,
-    /// The step that has finished last and the time of that, until another one starts.
+    /// The step that has finished last and the time of that, until another one starts or is polled.
     just_finished: Option<(usize, Instant)>,
     /// `Some` if `failure` is that of a step which was dropped directly after the final result of this one.
     dropped_after: Option<usize>,
@@ -74,8 +74,6 @@ struct Effect {
     /// `Some` if an earlier run may have made the call. Within a run, the client knows its own attempts.
     first_sent_at: Option<UnixTime>,
     may_have_run: bool,
-    /// Whether the journal keeps the call even if it has not run.
-    is_kept: bool,
 }
 
 /// The result of a call that was sent.
@@ -137,10 +135,6 @@ impl Run {
         has_keyed_call
     }
 
-    pub(super) fn keep_call(&mut self, index: CallIndex) {
-        self.effects.entry(index).and_modify(|effect| effect.is_kept = true);
-    }
-
     /// Removes a call that waits for a worker, and has reached none.
     pub(super) fn withdraw_waiting(&mut self, index: CallIndex) {
         self.effects.entry(index).and_modify(|effect| effect.may_have_run = false);
@@ -150,8 +144,7 @@ impl Run {
     /// Removes the calls that have provably not run, and the inputs that only they had. Returns whether one of them is keyed.
     fn withdraw_calls(&mut self, calls: impl RangeBounds<CallIndex>) -> bool {
         let mut has_keyed_call = false;
-        for (index, _) in self.effects.extract_if(calls, |_, effect| !effect.may_have_run && !effect.is_kept)
-        {
+        for (index, _) in self.effects.extract_if(calls, |_, effect| !effect.may_have_run) {
             let call = self.journal.call_mut(index);
             call.sent_at = None;
             has_keyed_call |= call.id.kind == CallKind::Keyed;
@@ -178,6 +171,11 @@ impl Run {
 
     pub(super) fn is_open(&self, step: usize) -> bool {
         self.replay.is_open(step)
+    }
+
+    /// A timeout usually polls its steps before it drops them, and `try_join!` does not.
+    pub(super) fn handle_poll(&mut self) {
+        self.just_finished = None;
     }
 
     /// Ends the run without a result, because the handler has dropped an open step.
@@ -227,8 +225,13 @@ impl Run {
     }
 
     /// Returns the place of a call in the journal.
-    pub(super) fn find_call(&mut self, step: usize, id: CallId) -> Result<CallIndex, Status> {
-        let found = self.replay.find_or_add(&mut self.journal, step, id);
+    pub(super) fn find_call(
+        &mut self,
+        step: usize,
+        id: CallId,
+        given_id: Option<Uuid>,
+    ) -> Result<CallIndex, Status> {
+        let found = self.replay.find_or_add(&mut self.journal, step, id, given_id);
         found.map_err(|problem| self.fail(step, statuses::step_failed(self.name_of(step), problem), None))
     }
 
@@ -261,7 +264,6 @@ impl Run {
             inputs: 0,
             first_sent_at,
             may_have_run: first_sent_at.is_some(),
-            is_kept: false,
         });
         effect.inputs = self.inputs.len();
         effect.first_sent_at

@@ -162,7 +162,10 @@ impl Storage<'_> {
 
     /// Stores the changes of the journal, so that a call with an effect can start.
     pub(super) async fn save(&self, writes: &mut Writes) -> Result<(), Status> {
-        if writes.unconfirmed.is_some() || writes.has_ended {
+        if writes.has_ended {
+            return Err(statuses::request_incomplete("the run has ended"));
+        }
+        if writes.unconfirmed.is_some() {
             return Err(Status::new(
                 Reason::StoreUnavailable,
                 Executed::No,
