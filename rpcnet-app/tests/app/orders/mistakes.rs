@@ -115,9 +115,34 @@ async fn equal_keyed_calls_of_a_future_do_not_run_again_in_another_order() {
     deploy(&mut shop, [1, 2]).await;
     shop.assert_incomplete(Code::Unavailable).await;
 
+    shop.services.0.lock().can_ship = true;
     deploy(&mut shop, [2, 1]).await;
-    shop.assert_incomplete(Code::FailedPrecondition).await;
+    for _ in 0..2 {
+        shop.assert_incomplete(Code::FailedPrecondition).await;
+    }
     assert_eq!(shop.services.0.lock().charges, [5, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyed_call_of_a_future_that_is_not_polled_blocks_no_other_one() {
+    let mut shop = Shop::with_shared_store().await;
+    shop.deploy(async |ctx, tiers| {
+        let tiers = &tiers;
+        let pay = |id| async move {
+            let mut second = Box::pin(tiers.tip(2));
+            tokio::select! {
+                biased;
+                first = tiers.charge(id, 1) => drop(first?),
+                _ = &mut second => unreachable!("it waits for the first"),
+            }
+            tiers.tip(3).await?;
+            Ok(second.await.and(Ok(0))?)
+        };
+        let paid = ctx.record_step("pay", pay).await?;
+        ship(&ctx, tiers).await.and(Ok(paid))
+    })
+    .await;
+    shop.assert_finishes(&[1, 3, 2]).await;
 }
 
 #[tokio::test(start_paused = true)]

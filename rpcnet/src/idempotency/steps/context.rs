@@ -159,6 +159,8 @@ impl Context {
             };
 
             let value = match (result, step.take_calls()) {
+                // The future can have hidden that error, and its value can contain the result of another call.
+                (_, calls) if calls.is_reordered => return Err(step.fail_as_reordered()),
                 (Err(error), _) => {
                     let error =
                         Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());

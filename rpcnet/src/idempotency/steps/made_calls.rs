@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::journal::{Call, CallId, CallIndex, CallKind};
+use super::journal::{CallId, CallIndex, CallKind, Journal};
 
 const UNREPEATABLE: &str = "a step can call one keyed method, and methods with `read` or `idempotent`";
 
@@ -25,6 +25,8 @@ pub(super) struct MadeCalls {
     keyed_call: Option<KeyedCall>,
     pub(super) sent_keyed_call: Option<CallIndex>,
     pub(super) lacks_keyed_response: bool,
+    /// Whether a call has got [`Handling::Reordered`].
+    pub(super) is_reordered: bool,
     /// The calls whose last attempt has ended without a final response.
     failed: BTreeSet<CallId>,
     /// Whether a method has marked its error as not executed.
@@ -59,8 +61,6 @@ pub(super) enum Handling {
 
 impl MadeCalls {
     /// `id` is `None` if the method is neither keyed nor idempotent. `given_id` is the request id, unless the client has generated it.
-    ///
-    /// The first keyed call of a future must have ended before a further one is added.
     pub(super) fn add(&mut self, step: StepKind, id: Option<CallId>, given_id: Option<Uuid>) -> Handling {
         self.has_call = true;
 
@@ -101,7 +101,8 @@ impl MadeCalls {
         }
 
         // This call may have run under the id of the step, and would run again under its own.
-        if first.may_be_reordered { Handling::Reordered } else { Handling::PassThrough }
+        self.is_reordered = first.may_be_reordered;
+        if self.is_reordered { Handling::Reordered } else { Handling::PassThrough }
     }
 
     /// Returns the place of the first keyed call in the journal, once it has one.
@@ -109,15 +110,26 @@ impl MadeCalls {
         self.keyed_call?.index
     }
 
-    /// Notes that the first keyed call has this place, where the journal has the call `recorded`.
-    pub(super) fn handle_keyed_index(&mut self, index: CallIndex, recorded: &Call) {
-        let Some(call) = &mut self.keyed_call else { return };
+    pub(super) fn has_keyed_call(&self) -> bool {
+        self.keyed_call.is_some()
+    }
 
-        call.index = Some(index);
-        call.may_be_reordered = match (recorded.given_id, call.given_id) {
+    /// Notes the place of the first keyed call, and compares it with the call that the journal has there.
+    pub(super) fn handle_keyed_index(&mut self, journal: &mut Journal, index: CallIndex, step_id: Uuid) {
+        let Some(call) = &mut self.keyed_call else { return };
+        let (recorded, has_step_id) = (journal.call(index), call.given_id == Some(step_id));
+
+        let differs = match (recorded.given_id, call.given_id) {
             (Some(recorded), Some(given)) => recorded != given,
-            _ => recorded.id != call.id,
+            _ => recorded.id != call.id && !has_step_id,
         };
+        // The journal does not show the first call of a run in its gap.
+        call.may_be_reordered = differs || journal.header.gap_since.is_some() && !has_step_id;
+        call.index = Some(index);
+
+        if !differs && recorded.given_id.is_none() && call.given_id.is_some() {
+            journal.call_mut(index).given_id = call.given_id;
+        }
     }
 
     pub(super) fn handle_response(&mut self, id: CallId) {

@@ -1,6 +1,6 @@
 //! A step while its function runs. It replays the calls of generated clients, or records and sends them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
 use tracing::Instrument;
@@ -27,14 +27,17 @@ use crate::{
     transport::BoxFuture,
 };
 
+/// The longest wait of a further keyed call for the first one of its future, which may no longer be polled.
+const FIRST_CALL_WAIT_MAX: Duration = Duration::from_secs(30);
+
 pub(super) struct OpenStep {
     context: Context,
     kind: StepKind,
     pub(super) index: usize,
     pub(super) id: Uuid,
     calls: Mutex<MadeCalls>,
-    /// Held while the first keyed call of a future runs.
-    keyed_turn: tokio::sync::Mutex<()>,
+    /// Locked for writing while that call runs. Further ones wait as readers, so one that is not polled blocks no other.
+    first_keyed_call: tokio::sync::RwLock<()>,
 }
 
 impl OpenStep {
@@ -54,7 +57,7 @@ impl OpenStep {
             index,
             id,
             calls: Mutex::default(),
-            keyed_turn: tokio::sync::Mutex::default(),
+            first_keyed_call: tokio::sync::RwLock::default(),
         }))
     }
 
@@ -86,6 +89,12 @@ impl OpenStep {
 
         drop(run);
         Err(self.fail("has made no call, but its earlier call has no response and may have taken effect"))
+    }
+
+    pub(super) fn fail_as_reordered(&self) -> Status {
+        self.fail(
+            "may have begun with another keyed call in an earlier run; give each keyed call its own step",
+        )
     }
 
     /// Ends the run for a problem that a retry alone does not repair.
@@ -123,7 +132,7 @@ impl OpenStep {
             _ => run.find_call(self.index, id, given_id)?,
         };
         if is_keyed {
-            calls.handle_keyed_index(index, run.journal.call(index));
+            calls.handle_keyed_index(&mut run.journal, index, self.id);
         }
 
         let (name, call) = (run.name_of(self.index), run.journal.call(index));
@@ -166,24 +175,30 @@ impl OpenStep {
         let id = encoding::call_id(self.request().steps.key().request_id, &request);
         let given_id = if is_id_generated { None } else { request.request_id };
 
-        // A further keyed call may start only if the journal has the first one for good, so that a rerun can recognize it.
-        let takes_turn = self.kind == StepKind::Future && request.request_id.is_some();
-        let turn = if takes_turn { Some(self.keyed_turn.lock().await) } else { None };
+        let is_further_keyed_call = request.request_id.is_some() && self.calls.lock().has_keyed_call();
+
+        // It may start only if the journal has the first one for good, so that a rerun can recognize that one.
+        if is_further_keyed_call && self.kind == StepKind::Future {
+            let _ = tokio::time::timeout(FIRST_CALL_WAIT_MAX, self.first_keyed_call.read()).await;
+        }
 
         let handling = self.calls.lock().add(self.kind, id, given_id);
         let id = match handling {
             Handling::Record(id) => id,
             Handling::PassThrough => {
-                drop(turn);
+                if is_further_keyed_call {
+                    self.save().await?;
+                }
                 return STEP.scope(None, async { send(request).await }).await;
             }
             Handling::Refuse(message) => {
                 return Err(statuses::refused_call(message).with_context(&request.name));
             }
-            Handling::Reordered => {
-                return Err(self.fail("has begun with another keyed call than in an earlier run; give each keyed call its own step"));
-            }
+            Handling::Reordered => return Err(self.fail_as_reordered()),
         };
+
+        let is_first_keyed_call = id.kind == CallKind::Keyed && !is_further_keyed_call;
+        let _running = is_first_keyed_call.then(|| self.first_keyed_call.try_write());
 
         if id.kind == CallKind::Keyed && given_id.is_some_and(|given| given != self.id) {
             self.warn(
