@@ -88,6 +88,11 @@ impl MadeCalls {
             return Handling::Record(id);
         }
 
+        // This call may have run under the id of the step, and would run again under its own.
+        if first.may_be_reordered {
+            self.is_reordered = true;
+            return Handling::Reordered;
+        }
         // A rerun repeats the failed call, and a fallback would take effect beside it.
         if self.lacks_keyed_response {
             return Handling::Refuse(
@@ -99,10 +104,7 @@ impl MadeCalls {
                 "the step has used this request id with other arguments; give each call its own step",
             );
         }
-
-        // This call may have run under the id of the step, and would run again under its own.
-        self.is_reordered = first.may_be_reordered;
-        if self.is_reordered { Handling::Reordered } else { Handling::PassThrough }
+        Handling::PassThrough
     }
 
     /// Returns the place of the first keyed call in the journal, once it has one.
@@ -121,7 +123,7 @@ impl MadeCalls {
 
         let differs = match (recorded.given_id, call.given_id) {
             (Some(recorded), Some(given)) => recorded != given,
-            _ => recorded.id != call.id && !has_step_id,
+            _ => recorded.id != call.id,
         };
         // The journal does not show the first call of a run in its gap.
         call.may_be_reordered = differs || journal.header.gap_since.is_some() && !has_step_id;

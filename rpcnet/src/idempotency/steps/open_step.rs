@@ -197,8 +197,7 @@ impl OpenStep {
             Handling::Reordered => return Err(self.fail_as_reordered()),
         };
 
-        let is_first_keyed_call = id.kind == CallKind::Keyed && !is_further_keyed_call;
-        let _running = is_first_keyed_call.then(|| self.first_keyed_call.try_write());
+        let _running = (id.kind == CallKind::Keyed).then(|| self.first_keyed_call.try_write());
 
         if id.kind == CallKind::Keyed && given_id.is_some_and(|given| given != self.id) {
             self.warn(
