@@ -1,5 +1,7 @@
 //! Tests of a server's connection whose client is the test.
 
+#[cfg(feature = "tower")]
+mod check_order;
 mod held_calls;
 mod running_calls;
 mod slow_links;
