@@ -2,7 +2,6 @@
 
 use std::io;
 
-use super::router::DuplicateMethod;
 use crate::transport::{Address, InvalidIdentityPattern};
 
 /// The error of [`ServerBuilder::bind`](crate::ServerBuilder::bind), and of the methods that add services and access rules to a
@@ -95,6 +94,13 @@ fn listen_error_hint(address: &Address, cause: &io::Error) -> &'static str {
         }
         _ => "",
     }
+}
+
+/// The error for two methods with the same id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DuplicateMethod {
+    pub(crate) first: String,
+    pub(crate) second: String,
 }
 
 impl From<DuplicateMethod> for BindError {

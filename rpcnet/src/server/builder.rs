@@ -1,65 +1,32 @@
-//! The public API of the server: its builder, and the bound server.
+//! The builder of a server.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
 #[cfg(feature = "tower")]
 use super::layers::{RouterService, ServerRequest};
 use super::{
-    accept::AcceptLoop,
-    access::{AccessRule, AnonymousCalls},
-    admission::{ServerLoad, SlotGroup},
-    bind_error::BindError,
-    drain::{ServerHandle, ShutdownSignal},
-    handler::untyped_handler,
-    in_process::InProcessChannel,
-    method_limits::LimitOverride,
-    open_ports::{OpenPort, PortKind},
-    router::{DuplicateMethod, Router},
-    routes::Service,
-    self_check::warn_about_settings,
+    bind_error::{BindError, DuplicateMethod},
+    listen::open_ports::{OpenPort, PortKind},
+    local::in_process::InProcessChannel,
+    routing::{
+        access::AccessRule, handler::untyped_handler, router::Router, service::Service, slots::SlotGroup,
+    },
+    server::{Server, add_access_rule},
     settings::ServerSettings,
-    starting::StartingListener,
+    shutdown::ShutdownSignal,
 };
 #[cfg(feature = "tower")]
 use crate::call::{BoxError, Response};
 use crate::{
     base::{AppError, Metadata},
-    idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
+    idempotency::{CacheLimits, store::RecordStore},
     transport::{
-        Address, Identity, IdentityPattern, InvalidIdentityPattern, Listener, Transport,
-        system::SystemTransport,
+        Address, Identity, IdentityPattern, InvalidIdentityPattern, Transport, system::SystemTransport,
     },
     wire::Limits,
 };
-
-/// A server that is bound to an address. It accepts connections when [`serve`](Self::serve) is called.
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use rpcnet::Server;
-///
-/// let server = Server::builder()
-///     .register("reverse", |bytes| async move { Ok(bytes.iter().rev().copied().collect()) })
-///     .bind("127.0.0.1:0")
-///     .await?;
-/// println!("serving on {}", server.local_addr());
-/// server.serve().await;
-/// # Ok(()) }
-/// ```
-#[derive(Debug)]
-#[must_use = "a server accepts no connections until `serve` is called"]
-pub struct Server {
-    router: Router,
-    settings: ServerSettings,
-    listener: Box<dyn Listener>,
-    pub(crate) address: Address,
-    shutdown_signal: ShutdownSignal,
-    /// The identity in the certificate of the server.
-    identity: Option<Identity>,
-    open_port: Option<Arc<OpenPort>>,
-}
 
 /// Settings of a [`Server`].
 ///
@@ -100,23 +67,6 @@ pub struct ServerBuilder {
 }
 
 impl Server {
-    /// The default of [`ServerBuilder::connections_max`]. A connection takes a few kilobytes and a file descriptor.
-    pub const CONNECTIONS_MAX_DEFAULT: usize = 16_384;
-
-    /// The default of [`ServerBuilder::concurrent_calls_max`].
-    ///
-    /// It limits only the memory of the handlers: a handler that waits takes about as much as its arguments and its response.
-    pub const CONCURRENT_CALLS_MAX_DEFAULT: usize = 16_384;
-
-    /// The default of [`ServerBuilder::queued_calls_max`].
-    pub const QUEUED_CALLS_MAX_DEFAULT: usize = 1_024;
-
-    /// The default of [`ServerBuilder::request_bytes_max`]: 1 GiB, so that 47 messages of the default maximum size fit at once.
-    pub const REQUEST_BYTES_MAX_DEFAULT: usize = 1 << 30;
-
-    /// The default of [`ServerBuilder::shutdown_timeout`].
-    pub const SHUTDOWN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-
     /// Returns a builder with the default settings.
     pub fn builder() -> ServerBuilder {
         let settings = ServerSettings::default();
@@ -130,214 +80,6 @@ impl Server {
             transport,
         }
     }
-
-    /// Returns the address at which the server listens, with the port that the system chose. Clients can connect to it, unless
-    /// the server listens on all interfaces (`0.0.0.0`): they then need an address of its host.
-    pub fn local_addr(&self) -> Address {
-        self.address.clone()
-    }
-
-    /// Returns a handle that reads the number of running, queued and rejected calls while the server serves.
-    pub fn load(&self) -> ServerLoad {
-        ServerLoad(self.settings.admission())
-    }
-
-    /// Returns a handle that reads the number, size and age of the records of keyed calls while the server serves.
-    pub fn keyed_gauge(&self) -> KeyedCallMonitor {
-        self.settings.keyed_gauge.clone()
-    }
-
-    /// Returns a handle that reads the load of the server and shuts it down while it serves.
-    pub fn handle(&self) -> ServerHandle {
-        self.shutdown_signal.handle(self.load(), self.keyed_gauge(), &self.router)
-    }
-
-    /// Adds a service to the bound server. This is for services that need the server's address, such as one that calls the
-    /// cluster in which the server is announced.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if one of its methods has the same id as a method of the server.
-    pub fn service(&mut self, service: impl Service) -> Result<(), BindError> {
-        Ok(self.router.add_service(service)?)
-    }
-
-    /// Adds an untyped method to the bound server; see [`ServerBuilder::register`].
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the server has a method with the same name or id.
-    pub fn register<F, Fut>(&mut self, name: &str, handler: F) -> Result<(), BindError>
-    where
-        F: Fn(Bytes) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<Bytes, AppError>> + Send + 'static,
-    {
-        Ok(self.router.add_untyped(name, untyped_handler(handler))?)
-    }
-
-    /// Adds an access rule to the bound server, for methods that were added after binding; see [`ServerBuilder::allow`].
-    /// **A method without a rule is open to every client that can connect.**
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if no method matches `methods`, or if a pattern in `callers` is invalid.
-    pub fn allow<'a>(
-        &mut self,
-        methods: &str,
-        callers: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), BindError> {
-        add_access_rule(&mut self.router, methods.to_owned(), AccessRule::new(methods, callers))
-    }
-
-    /// Adds slots to the bound server, for methods that were added after binding; see [`ServerBuilder::slots`].
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if `count` is 0, a pattern matches no method, or a method already has slots.
-    pub fn slots<'a>(
-        &mut self,
-        name: &str,
-        count: usize,
-        methods: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), BindError> {
-        SlotGroup::new(name, count, methods).add_to(&mut self.router)
-    }
-
-    /// Turns the automatic limit off for methods that were added after binding; see [`ServerBuilder::without_automatic_limit`].
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a pattern other than `*` matches no method.
-    pub fn without_automatic_limit<'a>(
-        &mut self,
-        methods: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), BindError> {
-        methods.into_iter().try_for_each(|methods| self.router.turn_automatic_limit_off(methods))
-    }
-
-    /// Replaces the limits that the program has set, for `rpcnet-app`. The server must have all its methods and slots.
-    #[doc(hidden)]
-    pub fn override_limits(&mut self, entries: &[LimitOverride]) {
-        self.router.override_limits(entries);
-    }
-
-    /// Counts clients without an identity as listed if the program has set `allow_on_behalf`, for `rpcnet-app` in development.
-    #[doc(hidden)]
-    pub fn trust_anonymous_on_behalf(&mut self) {
-        self.settings.gateways.trusts_anonymous = true;
-    }
-
-    /// Lets clients without an identity name the HTTP client of a keyed call, for `rpcnet-app` in development.
-    #[doc(hidden)]
-    pub fn trust_anonymous_workers(&mut self) {
-        self.settings.gateways.trusts_anonymous_workers = true;
-    }
-
-    /// Lets other workers look for the records of their HTTP clients, for `rpcnet-app`. Their certificate must match one of
-    /// `patterns`, and `check` must accept its identity for the name of the method.
-    #[doc(hidden)]
-    pub fn set_workers(
-        &mut self,
-        patterns: Vec<IdentityPattern>,
-        check: impl Fn(Identity, String) -> crate::transport::BoxFuture<'static, bool> + Send + Sync + 'static,
-    ) {
-        self.settings.gateways.workers = (!patterns.is_empty()).then(|| (patterns, Box::new(check) as _));
-    }
-
-    /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
-    /// that also gets none from the layers runs only with `accepts_anonymous`.
-    #[doc(hidden)]
-    pub fn apply_rules_after_layers(&mut self, accepts_anonymous: bool) {
-        #[cfg(feature = "tower")]
-        let has_layers = !self.settings.layers.is_empty();
-        #[cfg(not(feature = "tower"))]
-        let has_layers = false;
-
-        self.router.set_anonymous_calls(match (accepts_anonymous, has_layers) {
-            (true, _) => AnonymousCalls::Accepted,
-            (false, true) => AnonymousCalls::RejectedAfterLayers,
-            (false, false) => AnonymousCalls::Rejected,
-        });
-    }
-
-    /// Adds the only method of a service under the name of a method of RpcNet, for `rpcnet-app`. Clients call it as before.
-    #[doc(hidden)]
-    pub fn add_built_in(
-        &mut self,
-        name: &'static str,
-        name_in_layers: &'static str,
-        service: impl Service,
-    ) -> Result<(), BindError> {
-        Ok(self.router.add_built_in(name, name_in_layers, service)?)
-    }
-
-    /// Sets the server's node. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn set_node(&self, node: impl super::node::ServerNode) {
-        self.settings.node.get_or_init(|| Arc::new(node));
-    }
-
-    /// Sets the name with which the errors of this server appear in the logs of its clients, for `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn set_worker_name(&mut self, name: String) {
-        self.router.worker = Some(name);
-    }
-
-    /// Returns the services in the names of the methods, for `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn service_names(&self) -> BTreeSet<String> {
-        self.router.service_names()
-    }
-
-    /// Returns the identity in the certificate of the server, for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn identity(&self) -> Option<&Identity> {
-        self.identity.as_ref()
-    }
-
-    /// Returns whether the server has a method besides those of RpcNet, for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn has_own_methods(&self) -> bool {
-        self.router.has_own_methods()
-    }
-
-    /// Replies "starting" to cluster clients until the server serves. For `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn reply_starting(self) -> Self {
-        Self { listener: Box::new(StartingListener::new(self.listener, &self.settings)), ..self }
-    }
-
-    /// Serves until its [`handle`](Self::handle) shuts it down.
-    ///
-    /// Dropping the future stops the server at once: it closes all connections and aborts the running calls.
-    pub async fn serve(self) {
-        self.serve_with_shutdown(std::future::pending()).await;
-    }
-
-    /// Serves until `shutdown` completes or its [`handle`](Self::handle) shuts it down. Then finishes the running calls.
-    ///
-    /// After `shutdown` has completed, the server runs no new calls, and clients that know other servers continue
-    /// there. Calls that still run after [`shutdown_timeout`](ServerBuilder::shutdown_timeout) are aborted.
-    /// [`ServerHandle::drain`] does the same with a timeout of its own, and returns the number of aborted calls.
-    pub async fn serve_with_shutdown(self, shutdown: impl Future<Output = ()>) {
-        let Self { router, settings, listener, address, shutdown_signal, identity, open_port: _listed } =
-            self;
-        warn_about_settings(&router, &address, identity.as_ref());
-
-        AcceptLoop::new(listener, router, settings).run(shutdown_signal, shutdown).await;
-    }
-}
-
-fn add_access_rule(
-    router: &mut Router,
-    methods: String,
-    rule: Result<AccessRule, InvalidIdentityPattern>,
-) -> Result<(), BindError> {
-    let rule = match rule {
-        Ok(rule) => rule,
-        Err(cause) => return Err(BindError::InvalidCaller { methods, cause }),
-    };
-    router.allow(rule).map_err(|available| BindError::NoSuchMethod { methods, available })
 }
 
 fn finish_router(
@@ -636,7 +378,7 @@ impl ServerBuilder {
     }
 
     /// Sets the time that running calls have to finish when [`Server::serve_with_shutdown`] shuts down. The default is
-    /// [`Server::SHUTDOWN_TIMEOUT_DEFAULT`]. [`ServerHandle::drain`] has a time of its own.
+    /// [`Server::SHUTDOWN_TIMEOUT_DEFAULT`]. [`ServerHandle::drain`](crate::ServerHandle::drain) has a time of its own.
     pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
         self.settings.shutdown_timeout = timeout;
         self

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     admission::{Admission, Resource},
-    router::Router,
+    routing::router::Router,
 };
 use crate::{base::MethodId, call::PeerInfo, wire::InboundUsage};
 

@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use super::{admission::Admission, builder::Server, gateways::TrustedGateways, node::ServerNode};
+use super::{admission::Admission, call::gateways::TrustedGateways, defaults, keyed::node::ServerNode};
 use crate::{
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
     wire::{Limits, ServerMemory},
 };
 
-/// The settings that [`ServerBuilder`](super::builder::ServerBuilder) sets. Its methods describe them.
+/// The settings that [`ServerBuilder`](crate::ServerBuilder) sets. Its methods describe them.
 #[derive(Debug)]
 pub(crate) struct ServerSettings {
     pub(crate) limits: Limits,
@@ -49,13 +49,13 @@ impl Default for ServerSettings {
             keyed_gauge: KeyedCallMonitor::default(),
             gateways: TrustedGateways::default(),
             node: OnceLock::new(),
-            connections_max: Server::CONNECTIONS_MAX_DEFAULT,
+            connections_max: defaults::CONNECTIONS_MAX,
             files_max: usize::MAX,
-            concurrent_calls_max: Server::CONCURRENT_CALLS_MAX_DEFAULT,
+            concurrent_calls_max: defaults::CONCURRENT_CALLS_MAX,
             queued_calls_max: None,
-            request_bytes_max: Server::REQUEST_BYTES_MAX_DEFAULT,
+            request_bytes_max: defaults::REQUEST_BYTES_MAX,
             admission: OnceLock::new(),
-            shutdown_timeout: Server::SHUTDOWN_TIMEOUT_DEFAULT,
+            shutdown_timeout: defaults::SHUTDOWN_TIMEOUT,
             replay_during_shutdown: None,
             replay_until_expiry: false,
             #[cfg(feature = "tower")]

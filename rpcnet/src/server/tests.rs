@@ -19,8 +19,8 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::{
-    connection::ConnectionHandle, dispatcher::RequestDispatcher, drain::ShutdownSignal, router::Router,
-    settings::ServerSettings,
+    dispatcher::RequestDispatcher, listen::connection::ConnectionHandle, routing::router::Router,
+    settings::ServerSettings, shutdown::ShutdownSignal,
 };
 use crate::transport::{AcceptedConnection, Peer};
 

@@ -1,6 +1,6 @@
 //! Sees the end of each call and of its response stream, and passes it to the metrics and to the log of errors.
 //!
-//! The error of a handler reaches that log earlier, from `server/execution.rs`: a handler can outlive its call.
+//! The error of a handler reaches that log earlier, from `server/call/execution.rs`: a handler can outlive its call.
 
 use std::{sync::Arc, time::Duration};
 

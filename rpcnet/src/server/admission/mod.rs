@@ -8,7 +8,6 @@ mod permit;
 mod refusal;
 mod resources;
 mod scheduler;
-mod slots;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -29,12 +28,15 @@ use tokio::{
 };
 
 pub use self::load::{MethodLoad, ServerLoad};
-pub(crate) use self::{permit::RunPermit, resources::Resource, slots::SlotGroup};
+pub(crate) use self::{permit::RunPermit, resources::Resource};
 use self::{
     scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket},
     stream::SlotStreams,
 };
-use super::{builder::Server, method_limits::LimitKind, router::Router};
+use super::{
+    defaults,
+    routing::{method_limits::LimitKind, router::Router},
+};
 use crate::{
     base::{MethodId, ResumeMark, Status, WaitLimit},
     call::{Context, MethodName},
@@ -95,7 +97,7 @@ impl Admission {
         let running_max = running_max.max(1);
         let ceilings = Ceilings {
             running_max,
-            queued_max: queued_max.unwrap_or(Server::QUEUED_CALLS_MAX_DEFAULT),
+            queued_max: queued_max.unwrap_or(defaults::QUEUED_CALLS_MAX),
             is_queue_elastic: queued_max.is_none(),
             // The other methods keep as much room as a hanging one has.
             hanging_max: running_max.min(calls_max as usize) / 2,

@@ -5,7 +5,11 @@ use std::{collections::VecDeque, sync::atomic::Ordering::SeqCst};
 use tokio::{task::JoinSet, time::advance};
 
 use super::*;
-use crate::{base::MethodId, server::handler::untyped_handler, wire::CallHead};
+use crate::{
+    base::MethodId,
+    server::routing::{handler::untyped_handler, slots::SlotGroup},
+    wire::CallHead,
+};
 
 const STEP: Duration = Duration::from_millis(10);
 

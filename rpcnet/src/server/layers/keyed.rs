@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Passes a keyed call to the layers.
-pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
+pub(crate) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
     // Weak, so that a running call does not keep all services alive.
     let dispatcher = Arc::downgrade(&request.dispatcher);
     let (route, is_admitted) = (Arc::clone(&request.route), request.is_admitted);

@@ -18,7 +18,10 @@ use tower::{Layer, Service};
 
 pub(super) use self::queries::LayerIdentities;
 pub use self::{router_service::RouterService, server_request::ServerRequest};
-use super::{execution::log_panic, handler::HandlerFuture, router::Route};
+use super::{
+    call::execution::log_panic,
+    routing::{handler::HandlerFuture, route::Route},
+};
 use crate::{
     base::{Reason, Status},
     call::{BoxError, Context, ExecutionTracker, Response, ResponseFuture},

@@ -32,7 +32,7 @@ struct MethodIdentities {
 /// call drops it.
 #[derive(Default)]
 pub(super) struct Trail {
-    pub(super) identities: Vec<Identity>,
+    pub(crate) identities: Vec<Identity>,
     /// Whether a layer has read arguments that the client has omitted. Its decision then does not count.
     pub(super) lacks_arguments: bool,
     /// Whether all layers have passed the call on.
@@ -78,7 +78,7 @@ impl LayerIdentities {
 }
 
 /// Passes a query to the layers, and replies to it if they are out of service and the caller is known.
-pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
+pub(crate) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
     let (dispatcher, route) = (Arc::clone(&request.dispatcher), Arc::clone(&request.route));
     let mut context = request.context().clone();
     let trail = Arc::clone(request.trail.insert(Arc::default()));

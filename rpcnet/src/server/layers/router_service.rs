@@ -65,7 +65,7 @@ impl RouterService {
     }
 
     /// Waits until the layers are ready, and calls them.
-    pub(super) async fn oneshot(self, request: ServerRequest) -> Result<Response, Status> {
+    pub(crate) async fn oneshot(self, request: ServerRequest) -> Result<Response, Status> {
         let tracker = request.tracker.clone();
         ready_and_call(self, request, &tracker).await
     }

@@ -19,8 +19,10 @@ use crate::{
     descriptor::{CallKind, Idempotency, MethodDescriptor},
     server::{
         dispatcher::RequestDispatcher,
-        handler::{ReceivedRequest, arguments_as_json},
-        router::Route,
+        routing::{
+            handler::{ReceivedRequest, arguments_as_json},
+            route::Route,
+        },
     },
     transport::Identity,
     wire::Reservation,
@@ -34,9 +36,9 @@ use crate::{
 /// A layer can pass the call on or drop it, but not create one: this is how RpcNet knows [whether the call was passed
 /// on](crate::layer#errors-of-layers).
 pub struct ServerRequest {
-    pub(super) dispatcher: Arc<RequestDispatcher>,
-    pub(super) route: Arc<Route>,
-    pub(super) request: ReceivedRequest,
+    pub(crate) dispatcher: Arc<RequestDispatcher>,
+    pub(crate) route: Arc<Route>,
+    pub(crate) request: ReceivedRequest,
     /// The memory of `request`, to which [`payload`](Self::payload) can add.
     memory: Mutex<Reservation>,
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
@@ -190,7 +192,7 @@ impl ServerRequest {
     }
 
     /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.
-    pub(super) async fn run(self) -> Result<Response, Status> {
+    pub(crate) async fn run(self) -> Result<Response, Status> {
         let Self { dispatcher, route, mut request, memory, shown_payload, tracker, identity_count, .. } =
             self;
         if let Some(trail) = &self.trail {

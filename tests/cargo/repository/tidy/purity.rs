@@ -12,7 +12,7 @@ const PURE_PATHS: &[&str] = &[
     "rpcnet/src/idempotency/steps/replay.rs",
     "rpcnet/src/idempotency/steps/run.rs",
     "rpcnet/src/server/admission/scheduler/",
-    "rpcnet/src/server/connection_table.rs",
+    "rpcnet/src/server/listen/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",
     "rpcnet/src/wire/",
     "rpcnet/src/codec/",

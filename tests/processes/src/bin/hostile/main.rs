@@ -31,13 +31,13 @@
 //! | `decoded-arguments` | `tests/cargo/integration/limits/decoded_memory.rs` |
 //! | `half-open`, `slow-hello` | `rpcnet/src/wire/tests/peer_timeouts.rs` |
 //! | `out-of-files` | `tests/cargo/integration/limits/file_descriptors.rs` |
-//! | `idle-connections` | `tests/cargo/integration/limits/connections.rs`, `rpcnet/src/server/connection_table.rs` |
+//! | `idle-connections` | `tests/cargo/integration/limits/connections.rs`, `rpcnet/src/server/listen/connection_table.rs` |
 //! | `announced-lengths`, `deep-nesting` | `tests/cargo/memory/decoding.rs`, `rpcnet/src/codec/tests.rs` |
 //! | `credit-overflow`, `past-the-credit`, `unread-sink`, `empty-items` | `rpcnet/src/wire/tests/streams.rs` |
 //! | `unread-source`, `padded-items`, `too-many-streams` | `rpcnet/src/wire/tests/stream_fairness.rs` |
 //! | `metadata-bomb`, `slow-frames`, `announced-frame`, `unknown-frames`, `stray-frames`, `unread-pongs` | `rpcnet/src/wire/tests/malformed_input.rs` |
-//! | `silent-connections`, `health-checks` | `rpcnet/src/server/connection_table.rs`, `tests/cargo/integration/connections/logs.rs` |
-//! | `anonymous-request-ids`, `unknown-methods` | `rpcnet/src/idempotency`, `rpcnet/src/server/router.rs` |
+//! | `silent-connections`, `health-checks` | `rpcnet/src/server/listen/connection_table.rs`, `tests/cargo/integration/connections/logs.rs` |
+//! | `anonymous-request-ids`, `unknown-methods` | `rpcnet/src/idempotency`, `rpcnet/src/server/routing/router.rs` |
 //! | `list-of-enums` | `tests/cargo/memory/decoding.rs` |
 //! | `garbage`, `go-away` | `rpcnet/src/wire/tests/random` |
 

@@ -18,16 +18,16 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::settings::ServerSettings;
 use crate::{
     base::{time::timeout_or_never, watch},
+    server::settings::ServerSettings,
     transport::{ACCEPT_RETRY_DELAY, AcceptedConnection, Address, Listener},
     wire::{Hello, Limits},
 };
 
 /// Handles the connections of a listener until the server first polls it.
 #[derive(Debug)]
-pub(super) struct StartingListener {
+pub(crate) struct StartingListener {
     /// The task has a weak reference, so that dropping the server closes the port at once.
     port: Arc<Mutex<Port>>,
     _task: JoinSet<()>,
@@ -44,7 +44,7 @@ struct Port {
 }
 
 impl StartingListener {
-    pub(super) fn new(listener: Box<dyn Listener>, settings: &ServerSettings) -> Self {
+    pub(crate) fn new(listener: Box<dyn Listener>, settings: &ServerSettings) -> Self {
         let port = Arc::new(Mutex::new(Port {
             listener,
             starting: Some(watch::Sender::new(())),

@@ -11,12 +11,12 @@
 
 use std::{fmt, sync::Arc};
 
-use super::router::{Route, Router};
 use crate::{
     base::{Code, Executed, Metadata, Reason, Sentence::RunsAtPort, Status},
     call::{Context, HttpCaller, KeyRoute, PeerInfo},
     descriptor::Idempotency,
     idempotency::{http_record_owner, step_record_owner},
+    server::routing::{route::Route, router::Router},
     transport::{BoxFuture, Identity, IdentityPattern},
     wire::CallHead,
 };
@@ -31,25 +31,25 @@ pub(super) type WorkerCheck = Box<dyn Fn(Identity, String) -> BoxFuture<'static,
 #[derive(Default)]
 pub(crate) struct TrustedGateways {
     /// The identity of this server, which its replicas have too.
-    pub(super) own_identity: Option<Identity>,
-    pub(super) patterns: Vec<IdentityPattern>,
+    pub(crate) own_identity: Option<Identity>,
+    pub(crate) patterns: Vec<IdentityPattern>,
     /// The certificates that other workers can have, and the check of their membership.
-    pub(super) workers: Option<(Vec<IdentityPattern>, WorkerCheck)>,
+    pub(crate) workers: Option<(Vec<IdentityPattern>, WorkerCheck)>,
     /// The clients that may call all methods on behalf of others, or `None` if the program has not set any.
-    pub(super) on_behalf: Option<Vec<IdentityPattern>>,
+    pub(crate) on_behalf: Option<Vec<IdentityPattern>>,
     /// The clients that may call steps, or `None` if the program has not set any.
-    pub(super) steps: Option<Vec<IdentityPattern>>,
+    pub(crate) steps: Option<Vec<IdentityPattern>>,
     /// Whether clients without an identity count as listed in `on_behalf` and `steps`.
-    pub(super) trusts_anonymous: bool,
+    pub(crate) trusts_anonymous: bool,
     /// Whether clients without an identity may name any HTTP client.
-    pub(super) trusts_anonymous_workers: bool,
-    pub(super) token_check: Option<TokenCheck>,
+    pub(crate) trusts_anonymous_workers: bool,
+    pub(crate) token_check: Option<TokenCheck>,
 }
 
 impl TrustedGateways {
     /// Returns the peer of a call that names another caller than the client of its connection.
     #[inline]
-    pub(super) fn take_caller(
+    pub(crate) fn take_caller(
         &self,
         head: &mut CallHead,
         peer: &PeerInfo,
@@ -138,7 +138,7 @@ impl TrustedGateways {
     }
 
     /// Returns the caller to which the record of a keyed call belongs, after the layers have run.
-    pub(super) fn record_owner(&self, context: &Context) -> Result<Option<Identity>, Status> {
+    pub(crate) fn record_owner(&self, context: &Context) -> Result<Option<Identity>, Status> {
         let Some(caller) = context.http_caller() else { return self.rpc_record_owner(context) };
 
         let by_layer = context.layer_identity();
@@ -185,7 +185,7 @@ impl TrustedGateways {
     }
 
     /// Returns an error unless the sender of a lookup is a worker of its method, and its HTTP client may call that method.
-    pub(super) async fn check_lookup(&self, route: &Route, context: &Context) -> Result<(), Status> {
+    pub(crate) async fn check_lookup(&self, route: &Route, context: &Context) -> Result<(), Status> {
         let is_worker = match (&self.workers, context.identity()) {
             (Some((_, check)), Some(sender)) => check(sender.clone(), route.name.to_string()).await,
             _ => false,
@@ -206,7 +206,7 @@ impl TrustedGateways {
 }
 
 /// Returns the error for a lookup that finds no record.
-pub(super) fn runs_at_port_error() -> Status {
+pub(crate) fn runs_at_port_error() -> Status {
     let message = format!(
         "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RunsAtPort}; upgrade that worker, \
          or add it to `ServerBuilder::trust_gateways`"
@@ -215,7 +215,7 @@ pub(super) fn runs_at_port_error() -> Status {
 }
 
 /// Returns the error for a repeat whose first attempt has gone to the port of another worker.
-pub(super) fn hidden_record_error() -> Status {
+pub(crate) fn hidden_record_error() -> Status {
     let message = "this idempotency key was already sent to another worker, and the workers may not read each other's results; it \
                    was not run again: repeat the request at the port of its first attempt, or add the workers to \
                    `ServerBuilder::trust_gateways`";

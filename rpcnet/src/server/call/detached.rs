@@ -13,18 +13,22 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::oneshot};
 use tracing::Instrument;
 
-use super::{admission::Admission, execution::poll_or_catch_panic, handler::HandlerFuture, router::Route};
+use super::execution::poll_or_catch_panic;
 use crate::{
     base::{Executed, Reason, Status, shard, task, watch},
     call::{Context, Response},
+    server::{
+        admission::Admission,
+        routing::{handler::HandlerFuture, route::Route},
+    },
 };
 
 /// The running calls. Each one holds a receiver, and its task ends when the sender is dropped.
 #[derive(Debug, Default)]
-pub(super) struct DetachedCalls([Mutex<Option<watch::Sender<()>>>; shard::COUNT]);
+pub(crate) struct DetachedCalls([Mutex<Option<watch::Sender<()>>>; shard::COUNT]);
 
 impl DetachedCalls {
-    pub(super) fn register(
+    pub(crate) fn register(
         &self,
         route: &Arc<Route>,
         admission: &Arc<Admission>,
@@ -35,14 +39,14 @@ impl DetachedCalls {
     }
 
     /// Waits until the calls that have started so far have ended. Dropping the future aborts them.
-    pub(super) async fn join(&self) {
+    pub(crate) async fn join(&self) {
         for calls in self.0.each_ref().map(|calls| calls.lock().take()).iter().flatten() {
             calls.closed().await;
         }
     }
 }
 
-pub(super) struct DetachedCall {
+pub(crate) struct DetachedCall {
     future: HandlerFuture,
     route: Arc<Route>,
     admission: Arc<Admission>,
@@ -52,11 +56,11 @@ pub(super) struct DetachedCall {
 
 impl DetachedCall {
     /// Runs the call in the task that awaits its response. It moves to a new task if the response is dropped.
-    pub(super) fn run_in_place(self, context: Context) -> DetachedResponse {
+    pub(crate) fn run_in_place(self, context: Context) -> DetachedResponse {
         DetachedResponse { context, place: Place::Here(self) }
     }
 
-    pub(super) fn run_in_task(self, context: Context) -> DetachedResponse {
+    pub(crate) fn run_in_task(self, context: Context) -> DetachedResponse {
         DetachedResponse { context, place: Place::Task(self.spawn()) }
     }
 
@@ -93,7 +97,7 @@ impl DetachedCall {
 }
 
 /// The response of a detached call. Dropping it tells the handler that the client gave up.
-pub(super) struct DetachedResponse {
+pub(crate) struct DetachedResponse {
     context: Context,
     place: Place,
 }
@@ -137,7 +141,7 @@ impl Drop for DetachedResponse {
     }
 }
 
-pub(super) fn aborted_status() -> Status {
+pub(crate) fn aborted_status() -> Status {
     let message = "the call was aborted because the server or its runtime was shut down";
     Status::new(Reason::ConnectionLost, Executed::Unknown, message)
 }

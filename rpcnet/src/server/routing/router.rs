@@ -2,28 +2,25 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc, LazyLock, OnceLock,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
-    },
+    sync::{Arc, LazyLock, OnceLock, atomic::Ordering},
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    access::{self, AccessRule, AccessRules, AnonymousCalls, MethodPattern},
-    admission::SlotGroup,
-    handler::{Handler, ReceivedRequest, arguments_as_json, untyped_handler},
+    access::{AccessRule, AccessRules, AnonymousCalls, MethodPattern},
+    handler::{Handler, untyped_handler},
     method_limits::LimitKind,
-    routes::{Service, undecodable_arguments},
+    route::Route,
+    service::Service,
+    slots::SlotGroup,
 };
 use crate::{
     base::{Executed, MethodId, Reason, Status},
     call::MethodName,
-    codec::Codec,
-    descriptor::{Idempotency, MethodLayout},
     schema::{Schema, ServiceLayout, route_keys::warn_about_route_keys},
+    server::bind_error::DuplicateMethod,
     telemetry::errors::MethodErrors,
     transport::{Identity, IdentityPattern},
     wire::MethodVersions,
@@ -33,62 +30,24 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Router {
     methods: BTreeMap<MethodId, Arc<Route>>,
-    pub(super) access_rules: AccessRules,
-    pub(super) unknown_method_errors: Arc<MethodErrors>,
+    pub(crate) access_rules: AccessRules,
+    pub(crate) unknown_method_errors: Arc<MethodErrors>,
     /// The name of this server in its cluster.
-    pub(super) worker: Option<String>,
-    pub(super) slots: Vec<SlotGroup>,
+    pub(crate) worker: Option<String>,
+    pub(crate) slots: Vec<SlotGroup>,
     pub(super) without_automatic_limit: Vec<MethodPattern>,
     /// The limits of the operator, which win over those of the program.
     pub(super) limit_overrides: BTreeMap<MethodPattern, LimitKind>,
     /// For handles: the patterns with which an operator overrides the limit of each method. Set only in an app.
-    pub(super) limit_patterns: Arc<OnceLock<BTreeMap<String, String>>>,
+    pub(crate) limit_patterns: Arc<OnceLock<BTreeMap<String, String>>>,
     /// Shared with handles and with the method that returns the schema, because services can be added after their creation.
-    pub(super) services: Arc<Mutex<Vec<ServiceLayout>>>,
+    pub(crate) services: Arc<Mutex<Vec<ServiceLayout>>>,
     /// Set when the server starts to serve, for its handles.
-    pub(super) method_callers: Arc<OnceLock<MethodCallers>>,
+    pub(crate) method_callers: Arc<OnceLock<MethodCallers>>,
 }
 
 /// The clients that may call each method, by its name. `None` means that it is open to clients without an identity.
-pub(super) type MethodCallers = BTreeMap<String, Option<Vec<IdentityPattern>>>;
-
-/// One method of a server.
-#[derive(Debug)]
-pub(crate) struct Route {
-    pub(crate) name: MethodName,
-    /// The name of another method of RpcNet with the same data, if layers must treat this one like it.
-    pub(super) name_in_layers: Option<&'static str>,
-    /// Identifies the method in the records of keyed calls. It is the id of the first alias if there is one, so that the
-    /// records in a store stay valid when the method is renamed.
-    pub(crate) id: MethodId,
-    pub(crate) idempotency: Idempotency,
-    pub(crate) no_cancel: bool,
-    /// Whether a keyed method may run again if the outcome of its first run is unknown.
-    pub(crate) rerun_on_unknown: bool,
-    streaming: bool,
-    /// `None` for an untyped method.
-    pub(crate) method: Option<&'static MethodLayout>,
-    pub(crate) handler: Arc<dyn Handler>,
-    pub(super) errors: Arc<MethodErrors>,
-    /// Set when the server starts to serve, unless the calls of the method never wait.
-    pub(super) admission_index: OnceLock<usize>,
-    /// Set when the server starts to serve. `None` inside means that no access rule matches: every client that can connect may
-    /// call the method.
-    allowed_callers: OnceLock<Option<Vec<IdentityPattern>>>,
-    /// Set together with `allowed_callers`.
-    anonymous_calls: OnceLock<AnonymousCalls>,
-    /// The number of calls that the access rules have rejected.
-    denied_calls: AtomicU64,
-    /// The number of response streams that have not ended. Their calls no longer count as running.
-    pub(super) open_streams: AtomicUsize,
-}
-
-/// The error for two methods with the same id.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DuplicateMethod {
-    pub(crate) first: String,
-    pub(crate) second: String,
-}
+pub(crate) type MethodCallers = BTreeMap<String, Option<Vec<IdentityPattern>>>;
 
 impl Router {
     /// Adds a typed service. If one of its methods is rejected, none is added.
@@ -192,7 +151,7 @@ impl Router {
         Ok(())
     }
 
-    pub(super) fn set_anonymous_calls(&mut self, anonymous_calls: AnonymousCalls) {
+    pub(crate) fn set_anonymous_calls(&mut self, anonymous_calls: AnonymousCalls) {
         self.access_rules.anonymous_calls = anonymous_calls;
     }
 
@@ -216,7 +175,7 @@ impl Router {
         self.method_callers.get_or_init(|| callers);
     }
 
-    pub(super) fn pass_worker_to_routes(&self) {
+    pub(crate) fn pass_worker_to_routes(&self) {
         let Some(worker) = &self.worker else { return };
         self.methods.values().for_each(|route| _ = route.errors.worker.set(worker.clone()));
     }
@@ -229,12 +188,12 @@ impl Router {
     }
 
     /// Returns each method once for its name, and once for each alias.
-    pub(super) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.methods.values()
     }
 
     /// Returns the number of open response streams.
-    pub(super) fn open_streams(&self) -> usize {
+    pub(crate) fn open_streams(&self) -> usize {
         // A method with aliases has several entries.
         let routes = self.methods.iter().filter(|(id, route)| **id == route.id);
         routes.map(|(_, route)| route.open_streams.load(Ordering::Relaxed)).sum()
@@ -263,151 +222,11 @@ impl Router {
     }
 }
 
-impl Route {
-    /// Returns the route of a typed method, and its ids: one for the current name and one for each alias.
-    fn typed((layout, handler): (&'static MethodLayout, Arc<dyn Handler>)) -> (Vec<MethodId>, Arc<Self>) {
-        let method = layout.descriptor;
-        let aliases = method.aliases.iter().map(|path| MethodId::from_name(path));
-        let id = aliases.clone().next().unwrap_or(method.id);
-        let route = Self {
-            idempotency: method.idempotency,
-            no_cancel: method.no_cancel,
-            rerun_on_unknown: method.rerun_on_unknown,
-            streaming: method.kind.is_streaming(),
-            method: Some(layout),
-            ..Self::untyped(MethodName::Static(method.path), id, handler)
-        };
-        (std::iter::once(method.id).chain(aliases).collect(), Arc::new(route))
-    }
-
-    fn untyped(name: MethodName, id: MethodId, handler: Arc<dyn Handler>) -> Self {
-        Self {
-            errors: Arc::new(MethodErrors::new(name.clone())),
-            name,
-            name_in_layers: None,
-            id,
-            idempotency: Idempotency::AtMostOnce,
-            no_cancel: false,
-            rerun_on_unknown: false,
-            streaming: false,
-            method: None,
-            handler,
-            admission_index: OnceLock::new(),
-            allowed_callers: OnceLock::new(),
-            anonymous_calls: OnceLock::new(),
-            denied_calls: AtomicU64::new(0),
-            open_streams: AtomicUsize::new(0),
-        }
-    }
-
-    /// Returns whether this is one of RpcNet's own methods.
-    pub(super) fn is_built_in(&self) -> bool {
-        self.name.starts_with("rpcnet/") || self.name.starts_with("rpcnet.")
-    }
-
-    /// Returns an error if an access rule forbids a call that has arrived with the identity `caller`.
-    pub(crate) fn check_access(&self, caller: Option<&Identity>) -> Result<(), Status> {
-        self.check_rules(caller, &[AnonymousCalls::RejectedAfterLayers, AnonymousCalls::Accepted])
-    }
-
-    /// Returns an error if an access rule forbids a call that has arrived without an identity, and has passed the layers.
-    #[cfg(feature = "tower")]
-    pub(crate) fn check_access_after_layers(&self, caller: Option<&Identity>) -> Result<(), Status> {
-        self.check_rules(caller, &[AnonymousCalls::Accepted]).inspect_err(|_| self.record_denied_call(caller))
-    }
-
-    /// An anonymous caller passes if the setting of the server is one of `passing`.
-    fn check_rules(&self, caller: Option<&Identity>, passing: &[AnonymousCalls]) -> Result<(), Status> {
-        let Some(Some(allowed)) = self.allowed_callers.get() else { return Ok(()) };
-
-        if caller.is_none() && self.anonymous_calls.get().is_some_and(|setting| passing.contains(setting)) {
-            return Ok(());
-        }
-        access::check_access(allowed, caller, &self.name)
-    }
-
-    /// Counts a call that [`check_access`](Self::check_access) has rejected, and logs a few of them.
-    #[cold]
-    pub(crate) fn record_denied_call(&self, caller: Option<&Identity>) {
-        let count = self.denied_calls.fetch_add(1, Ordering::Relaxed) + 1;
-        if let Some(Some(allowed)) = self.allowed_callers.get() {
-            access::log_denied_call(allowed, caller, &self.name, count);
-        }
-    }
-
-    /// Selects the codec of the response. Returns an error if the server cannot read the client's version of the call.
-    #[inline]
-    pub(crate) fn check_version(&self, request: &mut ReceivedRequest) -> Result<(), Status> {
-        let head = request.context.head();
-        request.response_codecs.named &= head.accepts_named;
-        if head.streaming {
-            self.check_continuation(&request.context)?;
-        }
-
-        match self.method {
-            Some(method) if method.fingerprint == head.fingerprint && self.streaming == head.streaming => {
-                Ok(())
-            }
-            _ => self.check_other_version(request),
-        }
-    }
-
-    fn check_other_version(&self, request: &mut ReceivedRequest) -> Result<(), Status> {
-        let head = request.context.head();
-        request.response_codecs.bincode = Codec::of_message(&request.payload) == Codec::Bincode;
-        let typed = self.method.filter(|_| head.fingerprint != 0);
-        let has_other_streams =
-            |method: &MethodLayout| (method.fingerprint ^ head.fingerprint) & MethodLayout::STREAM_BITS != 0;
-        let lacks_stream = !head.items_follow
-            && self.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
-        if self.streaming != head.streaming || lacks_stream || typed.is_some_and(has_other_streams) {
-            return Err(incompatible_method(self.method, Executed::No, "the streams differ"));
-        }
-        if typed.is_none() {
-            request.payload = crate::base::align_start(std::mem::take(&mut request.payload));
-
-            // An untyped handler gets JSON from a generated client. The payload of other clients has no codec.
-            if head.fingerprint != 0 && Codec::of_message(&request.payload) == Codec::Named {
-                request.payload = arguments_as_json(&request.payload, &mut request.permits.memory)?;
-            }
-        }
-        if let Some(method) = self.method {
-            let result = method.check_renamed_arguments(&request.payload, head.fingerprint);
-            result.map_err(|error| undecodable_arguments(method, request, &error))?;
-        }
-        if typed.is_none() {
-            return Ok(());
-        }
-
-        // Generated clients convert the whole call. A proxy without the types cannot do this.
-        let require_names = move |executed, message: &[u8]| match Codec::of_message(message) {
-            Codec::Json | Codec::Named => Ok(()),
-            Codec::Bincode => {
-                Err(incompatible_method(typed, executed, "the types differ, and the call is not in JSON"))
-            }
-        };
-        let check_item = move |item: Bytes| require_names(Executed::Yes, &item).map(|()| item);
-        request.items = request.items.take().map(|items| items.try_map(check_item));
-        require_names(Executed::No, &request.payload)
-    }
-}
-
 /// Returns the service in the name of a method, such as `Orders` for `Orders/place`. `None` for a name without a service, and for
 /// the methods of RpcNet itself.
 pub fn service_of(method_name: &str) -> Option<&str> {
     let (service, _) = method_name.split_once('/')?;
     Some(service).filter(|service| !matches!(*service, "" | "rpcnet"))
-}
-
-/// Returns the error for a call of another version. The client appends its own version to the message.
-pub(super) fn incompatible_method(
-    method: Option<&MethodLayout>,
-    executed: Executed,
-    difference: &str,
-) -> Status {
-    let version = method.map_or("untyped".to_owned(), ToString::to_string);
-    let message = format!("incompatible method: {difference}; the server's version is {version}");
-    Status::new(Reason::IncompatibleMethod, executed, message)
 }
 
 /// The maximum number of method names in an error message. The list is meant for finding a misspelled name.
@@ -430,7 +249,6 @@ pub(super) fn list_names<'a>(routes: impl Iterator<Item = &'a Arc<Route>>) -> St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::handler::untyped_handler;
 
     #[test]
     fn the_error_for_an_unknown_method_lists_only_methods_that_the_caller_may_call() {

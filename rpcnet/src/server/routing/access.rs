@@ -12,7 +12,7 @@ pub(crate) struct AccessRules {
     rules: Vec<AccessRule>,
     pub(super) anonymous_calls: AnonymousCalls,
     /// Whether the server listens on the loopback interface without TLS.
-    pub(super) is_unsecured_loopback: bool,
+    pub(crate) is_unsecured_loopback: bool,
 }
 
 /// The treatment of a call of a restricted method that arrives without an identity.
@@ -58,7 +58,7 @@ impl AccessRule {
 }
 
 impl MethodPattern {
-    pub(super) fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         match text.strip_suffix('*') {
             Some("") => Self::All,
             Some(service) if service.ends_with('/') => Self::Service(service.to_owned()),
@@ -66,7 +66,7 @@ impl MethodPattern {
         }
     }
 
-    pub(super) fn matches(&self, method: &str) -> bool {
+    pub(crate) fn matches(&self, method: &str) -> bool {
         match self {
             Self::All => true,
             Self::Service(service) => method.starts_with(service.as_str()),
@@ -98,7 +98,7 @@ impl AccessRules {
     /// Returns whether the caller of the report `method` may read the texts of errors, which can contain the data of other callers.
     ///
     /// A rule for `*` is not enough: programs write it for their customers, without thinking of the reports.
-    pub(super) fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
+    pub(crate) fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
         let Some(caller) = call.identity() else {
             // A layer can check a token in any metadata, without setting an identity.
             let is_own = |name: &str| name.starts_with("proxy-rpcnet-") || name == TRACE_STATE;

@@ -8,20 +8,21 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use tokio::{runtime::Handle, time::Instant};
 
-use super::{dispatcher::RequestDispatcher, local::LocalCall};
+use super::call::LocalCall;
 use crate::{
     base::{Executed, MethodId, Reason, Status, watch},
     call::{AttemptTerms, DrainNotice, PeerInfo, PriorAttempt, Request, Response, step_call::StepCall},
     client::channel::build_retry_head,
+    server::dispatcher::RequestDispatcher,
     transport::{Identity, Peer},
     wire::{CallHead, ConnectionMemory, Limits, check_arguments_len},
 };
 
 /// The local calls of a running server.
 #[derive(Debug)]
-pub(super) struct LocalCalls {
+pub(crate) struct LocalCalls {
     /// Weak, because the handles of a server must not keep its services and its store alive.
-    pub(super) dispatcher: Weak<RequestDispatcher>,
+    pub(crate) dispatcher: Weak<RequestDispatcher>,
     /// The runtime of the server. That of the gateway can differ.
     runtime: Handle,
     memory: ConnectionMemory,
@@ -31,7 +32,7 @@ pub(super) struct LocalCalls {
 }
 
 impl LocalCalls {
-    pub(super) fn new(dispatcher: &Arc<RequestDispatcher>, drain_notice: DrainNotice) -> Self {
+    pub(crate) fn new(dispatcher: &Arc<RequestDispatcher>, drain_notice: DrainNotice) -> Self {
         // The calls belong to many clients, so only the limit of the whole server applies.
         let limits = Limits { buffered_bytes_max: usize::MAX / 2, ..dispatcher.limits };
         Self {
@@ -44,16 +45,16 @@ impl LocalCalls {
     }
 
     /// Waits until no call and no stream is running.
-    pub(super) async fn finished(&self) {
+    pub(crate) async fn finished(&self) {
         self.is_stopped.closed().await;
     }
 
     /// Aborts the running calls and streams.
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.is_stopped.send_replace(true);
     }
 
-    pub(super) fn forbids(&self, method: &str, identity: Option<&Identity>) -> bool {
+    pub(crate) fn forbids(&self, method: &str, identity: Option<&Identity>) -> bool {
         let Some(dispatcher) = self.dispatcher.upgrade() else { return false };
         dispatcher
             .router
@@ -62,7 +63,7 @@ impl LocalCalls {
     }
 
     /// Runs a call. A draining server accepts only keyed calls, and only while `accepts_replays` returns true.
-    pub(super) async fn invoke(
+    pub(crate) async fn invoke(
         &self,
         peer: Peer,
         identity: Option<Identity>,
@@ -81,7 +82,7 @@ impl LocalCalls {
     }
 
     /// Runs a call of a client in this process, until the server has stopped.
-    pub(super) async fn invoke_own(
+    pub(crate) async fn invoke_own(
         &self,
         peer: Peer,
         identity: Option<Identity>,
@@ -177,7 +178,7 @@ fn check_response_len(subject: &str, message: &Bytes) -> Result<(), Status> {
     Err(Status::new(Reason::MessageTooLarge, Executed::Yes, message))
 }
 
-pub(super) fn not_serving() -> Status {
+pub(crate) fn not_serving() -> Status {
     let message = "the server has not started to serve, or is shutting down; retry later or on another node";
     Status::new(Reason::Draining, Executed::No, message)
 }

@@ -5,11 +5,11 @@ use std::{pin::Pin, sync::Arc};
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::admission::RunPermit;
 use crate::{
     base::{AppError, Executed, Reason, ResponseKind, Status},
     call::{Context, Response},
     codec::{Codec, Codecs, named_to_json},
+    server::admission::RunPermit,
     streaming::Streaming,
     wire::Reservation,
 };
@@ -27,7 +27,7 @@ pub(crate) struct ReceivedRequest {
 }
 
 /// Returns arguments in the named codec as JSON, for layers and untyped handlers. Adds its size to `memory`.
-pub(super) fn arguments_as_json(payload: &[u8], memory: &mut Reservation) -> Result<Bytes, Status> {
+pub(crate) fn arguments_as_json(payload: &[u8], memory: &mut Reservation) -> Result<Bytes, Status> {
     let json = named_to_json(payload).map_err(|error| {
         let message = format!("cannot decode the arguments of {} bytes: {error}", payload.len());
         Status::new(Reason::UndecodableArguments, Executed::No, message)

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Logs each problem of a server that starts to serve. `identity` is that of its certificate.
-pub(super) fn warn_about_settings(router: &Router, address: &Address, identity: Option<&Identity>) {
+pub(crate) fn warn_about_settings(router: &Router, address: &Address, identity: Option<&Identity>) {
     if !router.has_own_methods() {
         warn!(%address, "the server has no methods, and rejects all calls; add a service with `service`");
     }

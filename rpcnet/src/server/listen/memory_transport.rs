@@ -13,10 +13,10 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 /// Passes connections to the accept loop of a server, on behalf of another client.
 #[derive(Debug)]
-pub(super) struct LocalTransport {
-    pub(super) server: mpsc::Sender<AcceptedConnection>,
-    pub(super) peer: Peer,
-    pub(super) identity: Option<Identity>,
+pub(crate) struct LocalTransport {
+    pub(crate) server: mpsc::Sender<AcceptedConnection>,
+    pub(crate) peer: Peer,
+    pub(crate) identity: Option<Identity>,
 }
 
 impl Transport for LocalTransport {

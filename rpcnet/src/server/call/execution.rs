@@ -11,14 +11,16 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 
-use super::{
-    admission::RunPermit,
-    handler::{HandlerFuture, ReceivedRequest},
-    router::Route,
-};
 use crate::{
     base::{Executed, Reason, ResponseKind, Status},
     call::{Context, Response},
+    server::{
+        admission::RunPermit,
+        routing::{
+            handler::{HandlerFuture, ReceivedRequest},
+            route::Route,
+        },
+    },
     streaming::{ItemSource, PollFill, Streaming},
     wire::{Reservation, flow_control::ItemQueue},
 };
@@ -171,7 +173,7 @@ fn as_executed(status: Status) -> Status {
 
 /// Fails a call that panics outside of its method, for example in the destructors of its handler.
 #[inline]
-pub(super) fn poll_or_catch_panic(
+pub(crate) fn poll_or_catch_panic(
     method: &str,
     poll: impl FnOnce() -> Poll<Result<Response, Status>>,
 ) -> Poll<Result<Response, Status>> {

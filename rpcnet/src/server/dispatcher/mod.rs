@@ -17,14 +17,19 @@ use uuid::Uuid;
 use super::layers::{self, LayerIdentities, RouterService, ServerRequest};
 use super::{
     admission::{Admission, RunPermit},
-    detached::DetachedCalls,
-    execution::{Execution, poll_or_catch_panic},
+    call::{
+        detached::DetachedCalls,
+        execution::{Execution, poll_or_catch_panic},
+        gateways::TrustedGateways,
+    },
     full_limits::OpenConnections,
-    gateways::TrustedGateways,
-    handler::{HandlerFuture, ReceivedRequest},
-    keyed::not_keyed_error,
-    node::ServerNode,
-    router::{Route, Router},
+    keyed::{node::ServerNode, not_keyed_error},
+    routing::{
+        handler::{HandlerFuture, ReceivedRequest},
+        resumable::Handover,
+        route::Route,
+        router::Router,
+    },
     settings::ServerSettings,
 };
 use crate::{
@@ -172,7 +177,7 @@ impl RequestDispatcher {
 
     /// See [`Route::handover`].
     #[inline]
-    pub(super) fn stream_handover(&self, context: &Context) -> Option<super::resumable::Handover> {
+    pub(super) fn stream_handover(&self, context: &Context) -> Option<Handover> {
         let head = Some(context.head()).filter(|head| head.streaming)?;
         self.router.find(head.method)?.handover(context)
     }

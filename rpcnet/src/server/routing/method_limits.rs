@@ -6,10 +6,11 @@ use tracing::warn;
 
 use super::{
     access::MethodPattern,
-    admission::SlotGroup,
-    bind_error::BindError,
-    router::{Route, Router, list_names},
+    route::Route,
+    router::{Router, list_names},
+    slots::SlotGroup,
 };
+use crate::server::bind_error::BindError;
 
 /// The variable of `rpcnet-app` that overrides the limits. It is also the name of its slots, so that errors show their origin.
 pub const LIMITS_VARIABLE: &str = "RPCNET_METHOD_LIMITS";
@@ -19,7 +20,7 @@ pub type LimitOverride = (Vec<String>, Option<usize>);
 
 /// The kind of limit of a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LimitKind {
+pub(crate) enum LimitKind {
     Automatic,
     /// The group with this index in [`Router::slots`].
     Slots(usize),
@@ -28,7 +29,7 @@ pub(super) enum LimitKind {
 
 impl Router {
     /// Turns the automatic limit off for the methods that match `methods`.
-    pub(super) fn turn_automatic_limit_off(&mut self, methods: &str) -> Result<(), BindError> {
+    pub(crate) fn turn_automatic_limit_off(&mut self, methods: &str) -> Result<(), BindError> {
         let pattern = MethodPattern::new(methods);
 
         // `*` cannot be misspelled, so it may come before the first service.
@@ -42,7 +43,7 @@ impl Router {
     }
 
     /// Replaces the limits that the program has set. The router must have all its methods and slots.
-    pub(super) fn override_limits(&mut self, entries: &[LimitOverride]) {
+    pub(crate) fn override_limits(&mut self, entries: &[LimitOverride]) {
         for (patterns, count) in entries {
             let mut kind = LimitKind::Off;
             if let Some(count) = count {
@@ -94,7 +95,7 @@ impl Router {
         Vec::from_iter(self.slots[group].joined_patterns().split('+').filter(remains)).join("+")
     }
 
-    pub(super) fn limit_kind(&self, route: &Route) -> LimitKind {
+    pub(crate) fn limit_kind(&self, route: &Route) -> LimitKind {
         // The client determines how long an upload takes.
         let is_upload = route.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
         let is_off = self.without_automatic_limit.iter().any(|pattern| pattern.matches(&route.name));
@@ -110,7 +111,7 @@ impl Router {
     }
 
     /// Returns the methods of the program. Those of RpcNet never have a limit.
-    pub(super) fn own_routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+    pub(crate) fn own_routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.routes().filter(|route| !route.is_built_in())
     }
 

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::admission::RunPermit;
+use super::{
+    handler::{Handler, HandlerFuture, ReceivedRequest},
+    resumable::{mark_error_of_relay, start_position},
+    versions::undecodable_arguments,
+};
 use crate::{
     base::{Executed, Payload, Reason, ResponseKind, Status},
     call::{Context, Response},
-    codec::{CodecError, Codecs, measure_decoded},
+    codec::{Codecs, measure_decoded},
     descriptor::{MethodLayout, ServiceDescriptor},
     method::{Encoded, Method},
-    server::{
-        handler::{Handler, HandlerFuture, ReceivedRequest},
-        resumable::{mark_error_of_relay, start_position},
-        router::incompatible_method,
-    },
+    server::admission::RunPermit,
 };
 
 /// A service that a [`Server`](crate::Server) can serve. `#[rpc_trait]` implements it for the generated type `XServer`.
@@ -264,34 +264,6 @@ fn encode_response<A, T, E>(
         }
     }
     Ok(Response { kind, payload, items })
-}
-
-pub(super) fn undecodable_arguments(
-    method: &MethodLayout,
-    request: &ReceivedRequest,
-    error: &CodecError,
-) -> Status {
-    if error.is_temporary() {
-        return Status::new(
-            Reason::Overloaded,
-            Executed::No,
-            format!("cannot decode the arguments now: {error}"),
-        );
-    }
-    if ![0, method.fingerprint].contains(&request.context.head().fingerprint) {
-        return incompatible_method(Some(method), Executed::No, &error.to_string());
-    }
-    let length = request.payload.len();
-    if error.is_syntax() {
-        let message = format!("cannot decode the arguments of {length} bytes: {error}; correct the syntax");
-        return Status::new(Reason::UndecodableArguments, Executed::No, message);
-    }
-
-    let message = format!(
-        "cannot decode the arguments of {length} bytes as {}: {error}; send values of these types",
-        method.descriptor.argument_list()
-    );
-    Status::new(Reason::UndecodableArguments, Executed::No, message)
 }
 
 #[cfg(test)]

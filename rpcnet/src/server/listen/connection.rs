@@ -13,12 +13,6 @@ use std::{
 use parking_lot::MutexGuard;
 use tokio::{sync::Semaphore, task::AbortHandle, time::Instant};
 
-use super::{
-    dispatcher::RequestDispatcher,
-    full_limits::ReadUsage,
-    handler::{CallPermits, ReceivedRequest},
-    resumable::Handover,
-};
 use crate::{
     base::{
         Executed, Payload, Reason, ResponseKind, Status,
@@ -31,6 +25,14 @@ use crate::{
     driver::{
         ConnectionDriver, ConnectionHandler, QueuedBytes, SharedConnection, SharedState,
         streams::{ConnectionRef, InboundStream, OutboundStreamTask},
+    },
+    server::{
+        dispatcher::RequestDispatcher,
+        full_limits::ReadUsage,
+        routing::{
+            handler::{CallPermits, ReceivedRequest},
+            resumable::Handover,
+        },
     },
     telemetry::errors,
     transport::{AcceptedConnection, Peer},

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::router::{Route, incompatible_method};
+use super::route::Route;
 use crate::{
     base::{Executed, Reason, ResumeMark, Status, log_limit::warning_due, text::Printable},
     call::{Context, GracePeriod},
@@ -14,23 +14,10 @@ use crate::{
 };
 
 impl Route {
-    /// Returns an error if the call continues a stream at a position that this method would ignore or misread.
-    pub(super) fn check_continuation(&self, context: &Context) -> Result<(), Status> {
-        let Some(mark) = ResumeMark::of(context.metadata()).filter(ResumeMark::is_continuation) else {
-            return Ok(());
-        };
-        if self.method.is_some_and(|method| continues(method.descriptor, &mark)) {
-            return Ok(());
-        }
-
-        let difference = format!("the method does not resume its stream at `{:.128}`", mark.as_str());
-        Err(incompatible_method(self.method, Executed::No, &difference))
-    }
-
     /// Returns a future with the status that ends the stream of this call in a drain, if its client resumes it.
     ///
     /// The stream has the whole grace period. Only its client can know whether another server takes it earlier.
-    pub(super) fn handover(&self, context: &Context) -> Option<Handover> {
+    pub(crate) fn handover(&self, context: &Context) -> Option<Handover> {
         self.method?.descriptor.resume.and(ResumeMark::of(context.metadata()))?;
 
         let notice = context.drain_notice()?.clone();
@@ -81,15 +68,7 @@ pub(super) fn mark_error_of_relay(method: &MethodDescriptor) {
     }
 }
 
-pub(super) type Handover = BoxFuture<'static, Status>;
-
-fn continues(method: &MethodDescriptor, mark: &ResumeMark) -> bool {
-    let Some(parameter) = method.resume else { return false };
-    let aliases = method.argument_aliases.iter().filter(|(_, present)| *present == parameter);
-
-    let mut names = aliases.map(|(alias, _)| *alias).chain([parameter]);
-    names.any(|name| ResumeMark::continuation(name, method.cursor) == *mark)
-}
+pub(crate) type Handover = BoxFuture<'static, Status>;
 
 /// Waits until a grace period is about to end, and returns the status that makes a client resume its stream.
 pub async fn hand_over_within(grace: Duration) -> Status {

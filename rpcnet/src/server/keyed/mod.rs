@@ -2,6 +2,8 @@
 //!
 //! The method continues if its client disconnects, so that a retry finds the result.
 
+pub(crate) mod node;
+
 use std::{
     future::ready,
     sync::Arc,
@@ -15,11 +17,15 @@ use uuid::Uuid;
 
 use super::{
     admission::{Admission, RunPermit},
+    call::{
+        execution::Execution,
+        gateways::{hidden_record_error, runs_at_port_error},
+    },
     dispatcher::RequestDispatcher,
-    execution::Execution,
-    gateways::{hidden_record_error, runs_at_port_error},
-    handler::{HandlerFuture, ReceivedRequest},
-    router::Route,
+    routing::{
+        handler::{HandlerFuture, ReceivedRequest},
+        route::Route,
+    },
 };
 use crate::{
     base::{

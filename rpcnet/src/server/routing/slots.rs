@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::server::{
+use super::{
     access::MethodPattern,
-    bind_error::BindError,
     router::{Router, list_names},
 };
+use crate::server::bind_error::BindError;
 
 /// The slots of [`ServerBuilder::slots`](crate::ServerBuilder::slots).
 #[derive(Debug)]
 pub(crate) struct SlotGroup {
     pub(crate) name: Arc<str>,
-    pub(super) count: usize,
+    pub(crate) count: usize,
     /// Each pattern with its text.
     methods: Vec<(MethodPattern, String)>,
 }

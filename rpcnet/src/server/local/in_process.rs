@@ -4,16 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{runtime::Handle, time::Instant};
 
-use super::{
-    bind_error::BindError, dispatcher::RequestDispatcher, local::LocalCall, router::Router, routes::Service,
-    settings::ServerSettings,
-};
+use super::call::LocalCall;
 use crate::{
     base::{Executed, Status},
     call::{AttemptTerms, PeerInfo, Request, RequestIdTracker, Response, SentCall, SentRequests},
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
+    server::{
+        bind_error::BindError,
+        dispatcher::RequestDispatcher,
+        routing::{router::Router, service::Service},
+        settings::ServerSettings,
+    },
     telemetry::metrics::CallTimer,
     transport::Identity,
     wire::{CallHead, Reservation, RetryHead},

@@ -1,144 +1,31 @@
-//! The handle of a server, and the graceful shutdown that it requests.
+//! The handle of a server: reads its state, calls it from the same process, and shuts it down.
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 use super::{
     admission::ServerLoad,
     dispatcher::RequestDispatcher,
-    local_calls::{LocalCalls, not_serving},
-    local_transport::LocalTransport,
-    router::{MethodCallers, Router},
+    full_limits::{FullLimit, find_full_limits},
+    listen::memory_transport::LocalTransport,
+    local::acceptor::not_serving,
+    routing::router::{MethodCallers, Router},
+    shutdown::{DrainChannel, DrainReport, ShutdownSignal},
 };
 use crate::{
-    base::{Status, watch},
-    call::{AttemptTerms, DrainNotice, GracePeriod, Request, Response},
+    base::Status,
+    call::{AttemptTerms, Context, Request, Response},
     client::channel::Channel,
     idempotency::KeyedCallMonitor,
     schema::{Schema, ServiceLayout},
-    transport::{AcceptedConnection, Identity, IdentityPattern, Peer},
+    telemetry::errors::ErrorSample,
+    transport::{Identity, IdentityPattern, Peer},
 };
-
-/// The state that a server shares with its handles.
-#[derive(Debug, Default)]
-struct DrainChannel {
-    /// Whether the node of a cluster has requested the shutdown.
-    is_worker: AtomicBool,
-    /// Passes connections from this process to the server. Set when it starts to serve.
-    local_connections: OnceLock<mpsc::Sender<AcceptedConnection>>,
-    /// Set before `local_connections`.
-    local_calls: OnceLock<LocalCalls>,
-    /// The time that accepted calls have to finish. `None` until a shutdown is requested.
-    grace: watch::Sender<Option<GracePeriod>>,
-    resumable_calls: watch::Sender<()>,
-    /// True once a shutdown has finished the accepted calls. The shutdown then waits until all receivers are dropped.
-    calls_finished: watch::Sender<bool>,
-    /// The report about the shutdown, or `None` until the server has stopped.
-    report: watch::Sender<Option<DrainReport>>,
-}
-
-impl DrainChannel {
-    /// Requests a shutdown. Only the first request counts.
-    fn request_drain(&self, grace: Duration) {
-        self.grace.send_if_modified(|requested| {
-            let is_first = requested.is_none();
-            requested.get_or_insert(GracePeriod::from_now(grace));
-            is_first
-        });
-    }
-}
-
-/// The server's end of the channel. If it is dropped before [`finish`](Self::finish), waiting handles get an empty report.
-#[derive(Debug)]
-pub(super) struct ShutdownSignal(Arc<DrainChannel>);
-
-impl ShutdownSignal {
-    pub(super) fn new() -> Self {
-        Self(Arc::default())
-    }
-
-    pub(super) fn handle(
-        &self,
-        load: ServerLoad,
-        keyed_gauge: KeyedCallMonitor,
-        router: &Router,
-    ) -> ServerHandle {
-        ServerHandle {
-            channel: Arc::clone(&self.0),
-            load,
-            keyed_gauge,
-            services: Arc::clone(&router.services),
-            method_callers: Arc::clone(&router.method_callers),
-            limit_patterns: Arc::clone(&router.limit_patterns),
-        }
-    }
-
-    /// Marks the server as serving. Returns the connections that its handles open.
-    pub(super) fn start_serving(
-        &self,
-        dispatcher: &Arc<RequestDispatcher>,
-    ) -> mpsc::Receiver<AcceptedConnection> {
-        self.0.local_calls.get_or_init(|| LocalCalls::new(dispatcher, self.notice()));
-
-        let (sender, receiver) = mpsc::channel(1);
-        self.0.local_connections.get_or_init(|| sender);
-        receiver
-    }
-
-    /// Waits until no call of [`ServerHandle::invoke_for`] is running.
-    pub(super) async fn local_calls_finished(&self) {
-        if let Some(calls) = self.0.local_calls.get() {
-            calls.finished().await;
-        }
-    }
-
-    /// Starts the futures of [`ServerHandle::before_stop`], and waits for them.
-    pub(super) async fn run_before_stop(&self) {
-        self.0.calls_finished.send_replace(true);
-        self.0.calls_finished.closed().await;
-    }
-
-    /// Tells running calls that the shutdown starts, if no handle has requested it.
-    pub(super) fn start_drain(&self, grace: Duration) {
-        self.0.request_drain(grace);
-    }
-
-    pub(super) fn notice(&self) -> DrainNotice {
-        DrainNotice { grace: self.0.grace.subscribe(), resumable_calls: self.0.resumable_calls.clone() }
-    }
-
-    /// Returns whether the shutdown was requested by [`ServerHandle::drain_worker`].
-    pub(super) fn is_worker(&self) -> bool {
-        self.0.is_worker.load(Ordering::Acquire)
-    }
-
-    /// Reports that the server has stopped.
-    pub(super) fn finish(self, report: DrainReport) {
-        self.0.report.send_replace(Some(report));
-    }
-}
-
-impl Drop for ShutdownSignal {
-    fn drop(&mut self) {
-        // Tasks that the handlers have spawned can outlive a server that was dropped.
-        self.0.request_drain(Duration::ZERO);
-        self.0.local_calls.get().into_iter().for_each(LocalCalls::stop);
-        self.0.report.send_if_modified(|report| {
-            let is_missing = report.is_none();
-            report.get_or_insert_default();
-            is_missing
-        });
-    }
-}
 
 /// A handle that reads the load of a [`Server`](crate::Server) and shuts it down while it serves. Returned by
 /// [`Server::handle`](crate::Server::handle).
@@ -154,31 +41,23 @@ pub struct ServerHandle {
     limit_patterns: Arc<OnceLock<BTreeMap<String, String>>>,
 }
 
-/// The result of a graceful shutdown.
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use std::time::Duration;
-/// use rpcnet::Server;
-///
-/// let server = Server::builder().bind("127.0.0.1:0").await?;
-/// let handle = server.handle();
-/// let serving = tokio::spawn(server.serve());
-/// let report = handle.drain(Duration::from_secs(5)).await;
-/// assert_eq!(report.calls_aborted, 0, "all calls have finished");
-/// # Ok(()) }
-/// ```
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DrainReport {
-    /// The number of calls that were still running or sending a stream at the end of the grace period.
-    ///
-    /// They were aborted. Their clients get [`Reason::ConnectionLost`](crate::Reason::ConnectionLost) and cannot tell whether
-    /// the call ran.
-    pub calls_aborted: usize,
-}
-
 impl ServerHandle {
+    pub(super) fn new(
+        signal: &ShutdownSignal,
+        load: ServerLoad,
+        keyed_gauge: KeyedCallMonitor,
+        router: &Router,
+    ) -> Self {
+        Self {
+            channel: signal.channel(),
+            load,
+            keyed_gauge,
+            services: Arc::clone(&router.services),
+            method_callers: Arc::clone(&router.method_callers),
+            limit_patterns: Arc::clone(&router.limit_patterns),
+        }
+    }
+
     /// Returns the current load of the server.
     pub fn load(&self) -> &ServerLoad {
         &self.load
@@ -262,7 +141,7 @@ impl ServerHandle {
     }
 
     /// Returns `None` unless the server serves or drains.
-    pub(super) fn dispatcher(&self) -> Option<Arc<RequestDispatcher>> {
+    fn dispatcher(&self) -> Option<Arc<RequestDispatcher>> {
         self.channel.local_calls.get()?.dispatcher.upgrade()
     }
 
@@ -351,5 +230,29 @@ impl ServerHandle {
             .wait_for(Option::is_some)
             .await
             .map_or_else(|_| DrainReport::default(), |report| report.unwrap_or_default())
+    }
+}
+
+/// The parts of a server's report that can contain the data of its callers. For `rpcnet-cluster`.
+#[doc(hidden)]
+impl ServerHandle {
+    /// Returns whether the caller of the report `method` may read the texts of errors, and the names of other callers.
+    pub fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
+        self.dispatcher().is_some_and(|server| server.router.access_rules.may_read_error_texts(method, call))
+    }
+
+    /// Returns the last errors of each method that has any.
+    pub fn recent_errors(&self) -> BTreeMap<String, Vec<ErrorSample>> {
+        let Some(server) = self.dispatcher() else { return BTreeMap::new() };
+
+        let errors = server.router.routes().map(|route| (route.name.to_string(), route.errors.recent()));
+        errors.filter(|(_, errors)| !errors.is_empty()).collect()
+    }
+
+    /// Returns the full limits. The search for their holders reads each connection.
+    pub fn full_limits(&self, with_holders: bool) -> Vec<FullLimit> {
+        let Some(server) = self.dispatcher() else { return Vec::new() };
+
+        find_full_limits(&server.admission, &server.router, &server.connections, with_holders)
     }
 }

@@ -24,13 +24,15 @@ use tokio::{
 use super::{
     connection::ConnectionHandle,
     connection_table::{ConnectionTable, Room},
-    dispatcher::RequestDispatcher,
-    drain::{DrainReport, ShutdownSignal},
-    router::Router,
-    settings::ServerSettings,
 };
 use crate::{
     base::{log_limit::warning_due, open_files, task},
+    server::{
+        dispatcher::RequestDispatcher,
+        routing::router::Router,
+        settings::ServerSettings,
+        shutdown::{DrainReport, ShutdownSignal},
+    },
     transport::{ACCEPT_RETRY_DELAY, AcceptedConnection, Identity, Listener, Peer},
 };
 
@@ -48,7 +50,7 @@ const RETIRING_CONNECTIONS_MAX: usize = 1024;
 const CLOSED_PER_SHORTAGE: usize = 32;
 
 /// The accept loop and the connections that it has accepted.
-pub(super) struct AcceptLoop {
+pub(crate) struct AcceptLoop {
     /// `None` after the server has stopped listening.
     listener: Option<Box<dyn Listener>>,
     /// The connections from this process. `None` while the server does not listen.
@@ -64,7 +66,7 @@ pub(super) struct AcceptLoop {
 }
 
 impl AcceptLoop {
-    pub(super) fn new(listener: Box<dyn Listener>, router: Router, settings: ServerSettings) -> Self {
+    pub(crate) fn new(listener: Box<dyn Listener>, router: Router, settings: ServerSettings) -> Self {
         let ServerSettings {
             connections_max,
             shutdown_timeout,
@@ -89,7 +91,7 @@ impl AcceptLoop {
     }
 
     /// Accepts connections until `shutdown` completes or a handle requests a drain. Then drains the server.
-    pub(super) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
+    pub(crate) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
         let (mut shutdown, mut drain_requested) =
             (std::pin::pin!(shutdown), std::pin::pin!(signal.notice().draining()));
         self.local_connections = Some(signal.start_serving(&self.dispatcher));

@@ -12,16 +12,18 @@ use futures_core::Stream;
 use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use tracing::Instrument;
 
-use super::{
-    detached::aborted_status,
-    dispatcher::RequestDispatcher,
-    handler::{CallPermits, ReceivedRequest},
-    resumable::Handover,
-};
 use crate::{
     base::{Executed, Reason, ResponseMark, Status, scheduling::requeue, watch},
     call::{Context, PeerInfo, Request, Response, nested_outcome::Attempts},
     codec::Codecs,
+    server::{
+        call::detached::aborted_status,
+        dispatcher::RequestDispatcher,
+        routing::{
+            handler::{CallPermits, ReceivedRequest},
+            resumable::Handover,
+        },
+    },
     streaming::{StreamSender, Streaming},
     wire::{CallHead, Reservation, flow_control::ItemQueue},
 };
@@ -31,19 +33,19 @@ const BATCH_BYTES: usize = 16 << 10;
 
 /// A call from this process.
 pub(super) struct LocalCall {
-    pub(super) request: Request,
-    pub(super) head: CallHead,
-    pub(super) peer: Arc<PeerInfo>,
-    pub(super) memory: Reservation,
+    pub(crate) request: Request,
+    pub(crate) head: CallHead,
+    pub(crate) peer: Arc<PeerInfo>,
+    pub(crate) memory: Reservation,
     /// The runtime of the server. That of the caller can differ.
-    pub(super) runtime: Handle,
+    pub(crate) runtime: Handle,
     /// Aborts the call when it becomes true. The call holds it until its handler and its stream have ended.
     pub(super) is_stopped: Option<watch::Receiver<bool>>,
 }
 
 impl LocalCall {
     /// Runs and measures the call. Dropping the future cancels it.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self,
         dispatcher: Arc<RequestDispatcher>,
         now: Instant,

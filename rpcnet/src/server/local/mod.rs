@@ -1,0 +1,7 @@
+//! Calls from the same process, which have no connection. `call` runs each of them.
+//!
+//! They come from an `in_process` channel, which owns its services, or through the handle of a running server and its `acceptor`.
+
+pub(super) mod acceptor;
+mod call;
+pub(crate) mod in_process;

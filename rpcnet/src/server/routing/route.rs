@@ -1,0 +1,124 @@
+//! One method of a server, with its handler and the callers that may use it.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
+
+use super::{
+    access::{self, AnonymousCalls},
+    handler::Handler,
+};
+use crate::{
+    base::{MethodId, Status},
+    call::MethodName,
+    descriptor::{Idempotency, MethodLayout},
+    telemetry::errors::MethodErrors,
+    transport::{Identity, IdentityPattern},
+};
+
+/// One method of a server.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) name: MethodName,
+    /// The name of another method of RpcNet with the same data, if layers must treat this one like it.
+    pub(crate) name_in_layers: Option<&'static str>,
+    /// Identifies the method in the records of keyed calls. It is the id of the first alias if there is one, so that the
+    /// records in a store stay valid when the method is renamed.
+    pub(crate) id: MethodId,
+    pub(crate) idempotency: Idempotency,
+    pub(crate) no_cancel: bool,
+    /// Whether a keyed method may run again if the outcome of its first run is unknown.
+    pub(crate) rerun_on_unknown: bool,
+    pub(crate) streaming: bool,
+    /// `None` for an untyped method.
+    pub(crate) method: Option<&'static MethodLayout>,
+    pub(crate) handler: Arc<dyn Handler>,
+    pub(crate) errors: Arc<MethodErrors>,
+    /// Set when the server starts to serve, unless the calls of the method never wait.
+    pub(crate) admission_index: OnceLock<usize>,
+    /// Set when the server starts to serve. `None` inside means that no access rule matches: every client that can connect may
+    /// call the method.
+    pub(super) allowed_callers: OnceLock<Option<Vec<IdentityPattern>>>,
+    /// Set together with `allowed_callers`.
+    pub(super) anonymous_calls: OnceLock<AnonymousCalls>,
+    /// The number of calls that the access rules have rejected.
+    denied_calls: AtomicU64,
+    /// The number of response streams that have not ended. Their calls no longer count as running.
+    pub(crate) open_streams: AtomicUsize,
+}
+
+impl Route {
+    /// Returns the route of a typed method, and its ids: one for the current name and one for each alias.
+    pub(super) fn typed(
+        (layout, handler): (&'static MethodLayout, Arc<dyn Handler>),
+    ) -> (Vec<MethodId>, Arc<Self>) {
+        let method = layout.descriptor;
+        let aliases = method.aliases.iter().map(|path| MethodId::from_name(path));
+        let id = aliases.clone().next().unwrap_or(method.id);
+        let route = Self {
+            idempotency: method.idempotency,
+            no_cancel: method.no_cancel,
+            rerun_on_unknown: method.rerun_on_unknown,
+            streaming: method.kind.is_streaming(),
+            method: Some(layout),
+            ..Self::untyped(MethodName::Static(method.path), id, handler)
+        };
+        (std::iter::once(method.id).chain(aliases).collect(), Arc::new(route))
+    }
+
+    pub(crate) fn untyped(name: MethodName, id: MethodId, handler: Arc<dyn Handler>) -> Self {
+        Self {
+            errors: Arc::new(MethodErrors::new(name.clone())),
+            name,
+            name_in_layers: None,
+            id,
+            idempotency: Idempotency::AtMostOnce,
+            no_cancel: false,
+            rerun_on_unknown: false,
+            streaming: false,
+            method: None,
+            handler,
+            admission_index: OnceLock::new(),
+            allowed_callers: OnceLock::new(),
+            anonymous_calls: OnceLock::new(),
+            denied_calls: AtomicU64::new(0),
+            open_streams: AtomicUsize::new(0),
+        }
+    }
+
+    /// Returns whether this is one of RpcNet's own methods.
+    pub(super) fn is_built_in(&self) -> bool {
+        self.name.starts_with("rpcnet/") || self.name.starts_with("rpcnet.")
+    }
+
+    /// Returns an error if an access rule forbids a call that has arrived with the identity `caller`.
+    pub(crate) fn check_access(&self, caller: Option<&Identity>) -> Result<(), Status> {
+        self.check_rules(caller, &[AnonymousCalls::RejectedAfterLayers, AnonymousCalls::Accepted])
+    }
+
+    /// Returns an error if an access rule forbids a call that has arrived without an identity, and has passed the layers.
+    #[cfg(feature = "tower")]
+    pub(crate) fn check_access_after_layers(&self, caller: Option<&Identity>) -> Result<(), Status> {
+        self.check_rules(caller, &[AnonymousCalls::Accepted]).inspect_err(|_| self.record_denied_call(caller))
+    }
+
+    /// An anonymous caller passes if the setting of the server is one of `passing`.
+    fn check_rules(&self, caller: Option<&Identity>, passing: &[AnonymousCalls]) -> Result<(), Status> {
+        let Some(Some(allowed)) = self.allowed_callers.get() else { return Ok(()) };
+
+        if caller.is_none() && self.anonymous_calls.get().is_some_and(|setting| passing.contains(setting)) {
+            return Ok(());
+        }
+        access::check_access(allowed, caller, &self.name)
+    }
+
+    /// Counts a call that [`check_access`](Self::check_access) has rejected, and logs a few of them.
+    #[cold]
+    pub(crate) fn record_denied_call(&self, caller: Option<&Identity>) {
+        let count = self.denied_calls.fetch_add(1, Ordering::Relaxed) + 1;
+        if let Some(Some(allowed)) = self.allowed_callers.get() {
+            access::log_denied_call(allowed, caller, &self.name, count);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Checks that the server can read the client's version of a call.
+
+use bytes::Bytes;
+
+use super::{
+    handler::{ReceivedRequest, arguments_as_json},
+    route::Route,
+};
+use crate::{
+    base::{Executed, Reason, ResumeMark, Status},
+    call::Context,
+    codec::{Codec, CodecError},
+    descriptor::{MethodDescriptor, MethodLayout},
+};
+
+impl Route {
+    /// Selects the codec of the response. Returns an error if the server cannot read the client's version of the call.
+    #[inline]
+    pub(crate) fn check_version(&self, request: &mut ReceivedRequest) -> Result<(), Status> {
+        let head = request.context.head();
+        request.response_codecs.named &= head.accepts_named;
+        if head.streaming {
+            self.check_continuation(&request.context)?;
+        }
+
+        match self.method {
+            Some(method) if method.fingerprint == head.fingerprint && self.streaming == head.streaming => {
+                Ok(())
+            }
+            _ => self.check_other_version(request),
+        }
+    }
+
+    fn check_other_version(&self, request: &mut ReceivedRequest) -> Result<(), Status> {
+        let head = request.context.head();
+        request.response_codecs.bincode = Codec::of_message(&request.payload) == Codec::Bincode;
+        let typed = self.method.filter(|_| head.fingerprint != 0);
+        let has_other_streams =
+            |method: &MethodLayout| (method.fingerprint ^ head.fingerprint) & MethodLayout::STREAM_BITS != 0;
+        let lacks_stream = !head.items_follow
+            && self.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
+        if self.streaming != head.streaming || lacks_stream || typed.is_some_and(has_other_streams) {
+            return Err(incompatible_method(self.method, Executed::No, "the streams differ"));
+        }
+        if typed.is_none() {
+            request.payload = crate::base::align_start(std::mem::take(&mut request.payload));
+
+            // An untyped handler gets JSON from a generated client. The payload of other clients has no codec.
+            if head.fingerprint != 0 && Codec::of_message(&request.payload) == Codec::Named {
+                request.payload = arguments_as_json(&request.payload, &mut request.permits.memory)?;
+            }
+        }
+        if let Some(method) = self.method {
+            let result = method.check_renamed_arguments(&request.payload, head.fingerprint);
+            result.map_err(|error| undecodable_arguments(method, request, &error))?;
+        }
+        if typed.is_none() {
+            return Ok(());
+        }
+
+        // Generated clients convert the whole call. A proxy without the types cannot do this.
+        let require_names = move |executed, message: &[u8]| match Codec::of_message(message) {
+            Codec::Json | Codec::Named => Ok(()),
+            Codec::Bincode => {
+                Err(incompatible_method(typed, executed, "the types differ, and the call is not in JSON"))
+            }
+        };
+        let check_item = move |item: Bytes| require_names(Executed::Yes, &item).map(|()| item);
+        request.items = request.items.take().map(|items| items.try_map(check_item));
+        require_names(Executed::No, &request.payload)
+    }
+
+    /// Returns an error if the call continues a stream at a position that this method would ignore or misread.
+    fn check_continuation(&self, context: &Context) -> Result<(), Status> {
+        let Some(mark) = ResumeMark::of(context.metadata()).filter(ResumeMark::is_continuation) else {
+            return Ok(());
+        };
+        if self.method.is_some_and(|method| continues(method.descriptor, &mark)) {
+            return Ok(());
+        }
+
+        let difference = format!("the method does not resume its stream at `{:.128}`", mark.as_str());
+        Err(incompatible_method(self.method, Executed::No, &difference))
+    }
+}
+
+fn continues(method: &MethodDescriptor, mark: &ResumeMark) -> bool {
+    let Some(parameter) = method.resume else { return false };
+    let aliases = method.argument_aliases.iter().filter(|(_, present)| *present == parameter);
+
+    let mut names = aliases.map(|(alias, _)| *alias).chain([parameter]);
+    names.any(|name| ResumeMark::continuation(name, method.cursor) == *mark)
+}
+
+/// Returns the error for a call of another version. The client appends its own version to the message.
+pub(super) fn incompatible_method(
+    method: Option<&MethodLayout>,
+    executed: Executed,
+    difference: &str,
+) -> Status {
+    let version = method.map_or("untyped".to_owned(), ToString::to_string);
+    let message = format!("incompatible method: {difference}; the server's version is {version}");
+    Status::new(Reason::IncompatibleMethod, executed, message)
+}
+
+pub(super) fn undecodable_arguments(
+    method: &MethodLayout,
+    request: &ReceivedRequest,
+    error: &CodecError,
+) -> Status {
+    if error.is_temporary() {
+        return Status::new(
+            Reason::Overloaded,
+            Executed::No,
+            format!("cannot decode the arguments now: {error}"),
+        );
+    }
+    if ![0, method.fingerprint].contains(&request.context.head().fingerprint) {
+        return incompatible_method(Some(method), Executed::No, &error.to_string());
+    }
+    let length = request.payload.len();
+    if error.is_syntax() {
+        let message = format!("cannot decode the arguments of {length} bytes: {error}; correct the syntax");
+        return Status::new(Reason::UndecodableArguments, Executed::No, message);
+    }
+
+    let message = format!(
+        "cannot decode the arguments of {length} bytes as {}: {error}; send values of these types",
+        method.descriptor.argument_list()
+    );
+    Status::new(Reason::UndecodableArguments, Executed::No, message)
+}
