@@ -82,19 +82,6 @@ impl Server {
     }
 }
 
-fn finish_router(
-    router: Result<Router, DuplicateMethod>,
-    rules: Vec<(String, Result<AccessRule, InvalidIdentityPattern>)>,
-    slots: Vec<SlotGroup>,
-    without_automatic_limit: &[String],
-) -> Result<Router, BindError> {
-    let mut router = router?;
-    rules.into_iter().try_for_each(|(methods, rule)| add_access_rule(&mut router, methods, rule))?;
-    slots.into_iter().try_for_each(|group| group.add_to(&mut router))?;
-    without_automatic_limit.iter().try_for_each(|methods| router.turn_automatic_limit_off(methods))?;
-    Ok(router)
-}
-
 impl ServerBuilder {
     /// Adds a service: the type `XServer` that `#[rpc_trait]` generates for a trait `X`.
     pub fn service(self, service: impl Service) -> Self {
@@ -454,9 +441,8 @@ impl ServerBuilder {
     ///
     /// Returns the same errors as [`bind`](Self::bind), except [`BindError::Listen`].
     pub fn in_process(self) -> Result<InProcessChannel, BindError> {
-        let router =
-            finish_router(self.router, self.access_rules, self.slots, &self.without_automatic_limit)?;
-        Ok(InProcessChannel::from_router(router, self.settings))
+        let (router, settings) = self.finish()?;
+        Ok(InProcessChannel::from_router(router, settings))
     }
 
     /// Returns the store, for `rpcnet-app`.
@@ -485,38 +471,53 @@ impl ServerBuilder {
     ///
     /// Returns an error if the server cannot listen on the address, if two methods have the same id, or if an access rule
     /// ([`allow`](Self::allow)) is invalid.
-    pub async fn bind(mut self, address: impl Into<Address>) -> Result<Server, BindError> {
+    pub async fn bind(self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
-        let mut router =
-            finish_router(self.router, self.access_rules, self.slots, &self.without_automatic_limit)?;
+        let transport = Arc::clone(&self.transport);
+        let (mut router, mut settings) = self.finish()?;
+
         let listener = match address.check_form() {
-            Ok(()) => self.transport.listen(&address).await,
+            Ok(()) => transport.listen(&address).await,
             Err(error) => Err(error),
         };
-        match listener {
-            Ok(listener) => {
-                let address = listener.address();
-                let identity = self.transport.identity();
-                self.settings.gateways.own_identity.clone_from(&identity);
+        let listener = listener.map_err(|cause| BindError::Listen { address, cause })?;
 
-                let is_loopback = address.socket_addr().is_some_and(|addr| addr.ip().is_loopback());
-                router.access_rules.is_unsecured_loopback =
-                    is_loopback && identity.is_none() && !self.transport.requires_credentials();
+        let address = listener.address();
+        let identity = transport.identity();
+        settings.gateways.own_identity.clone_from(&identity);
 
-                let has_services = !router.services.lock().is_empty();
-                let kind = PortKind::Rpc { identity: identity.clone(), has_services };
+        let is_loopback = address.socket_addr().is_some_and(|addr| addr.ip().is_loopback());
+        router.access_rules.is_unsecured_loopback =
+            is_loopback && identity.is_none() && !transport.requires_credentials();
 
-                Ok(Server {
-                    open_port: OpenPort::register(&address, kind),
-                    identity,
-                    router,
-                    settings: self.settings,
-                    listener,
-                    address,
-                    shutdown_signal: ShutdownSignal::new(),
-                })
-            }
-            Err(cause) => Err(BindError::Listen { address, cause }),
+        let has_services = !router.services.lock().is_empty();
+        let kind = PortKind::Rpc { identity: identity.clone(), has_services };
+
+        Ok(Server {
+            open_port: OpenPort::register(&address, kind),
+            identity,
+            router,
+            settings,
+            listener,
+            address,
+            shutdown_signal: ShutdownSignal::new(),
+        })
+    }
+
+    /// Applies the settings that name methods, now that the router has all of them.
+    fn finish(self) -> Result<(Router, ServerSettings), BindError> {
+        let mut router = self.router?;
+        let mut settings = self.settings;
+
+        for (methods, rule) in self.access_rules {
+            add_access_rule(&mut router, methods, rule)?;
         }
+        for group in self.slots {
+            settings.method_limits.add_slots(&router, group)?;
+        }
+        for methods in &self.without_automatic_limit {
+            settings.method_limits.turn_automatic_limit_off(&router, methods)?;
+        }
+        Ok((router, settings))
     }
 }

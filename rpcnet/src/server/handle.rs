@@ -14,7 +14,11 @@ use super::{
     full_limits::{FullLimit, find_full_limits},
     listen::memory_transport::LocalTransport,
     local::acceptor::not_serving,
-    routing::router::{MethodCallers, Router},
+    routing::{
+        method_limits::LimitPatterns,
+        router::{MethodCallers, Router},
+    },
+    settings::ServerSettings,
     shutdown::{DrainChannel, DrainReport, ShutdownSignal},
 };
 use crate::{
@@ -38,23 +42,18 @@ pub struct ServerHandle {
     keyed_gauge: KeyedCallMonitor,
     services: Arc<Mutex<Vec<ServiceLayout>>>,
     method_callers: Arc<OnceLock<MethodCallers>>,
-    limit_patterns: Arc<OnceLock<BTreeMap<String, String>>>,
+    limit_patterns: Arc<OnceLock<LimitPatterns>>,
 }
 
 impl ServerHandle {
-    pub(super) fn new(
-        signal: &ShutdownSignal,
-        load: ServerLoad,
-        keyed_gauge: KeyedCallMonitor,
-        router: &Router,
-    ) -> Self {
+    pub(super) fn new(signal: &ShutdownSignal, router: &Router, settings: &ServerSettings) -> Self {
         Self {
             channel: signal.channel(),
-            load,
-            keyed_gauge,
+            load: ServerLoad(settings.admission()),
+            keyed_gauge: settings.keyed_gauge.clone(),
             services: Arc::clone(&router.services),
             method_callers: Arc::clone(&router.method_callers),
-            limit_patterns: Arc::clone(&router.limit_patterns),
+            limit_patterns: Arc::clone(&settings.method_limits.patterns),
         }
     }
 

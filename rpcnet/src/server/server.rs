@@ -92,7 +92,7 @@ impl Server {
 
     /// Returns a handle that reads the load of the server and shuts it down while it serves.
     pub fn handle(&self) -> ServerHandle {
-        ServerHandle::new(&self.shutdown_signal, self.load(), self.keyed_gauge(), &self.router)
+        ServerHandle::new(&self.shutdown_signal, &self.router, &self.settings)
     }
 
     /// Adds a service to the bound server. This is for services that need the server's address, such as one that calls the
@@ -143,7 +143,7 @@ impl Server {
         count: usize,
         methods: impl IntoIterator<Item = &'a str>,
     ) -> Result<(), BindError> {
-        SlotGroup::new(name, count, methods).add_to(&mut self.router)
+        self.settings.method_limits.add_slots(&self.router, SlotGroup::new(name, count, methods))
     }
 
     /// Turns the automatic limit off for methods that were added after binding; see [`ServerBuilder::without_automatic_limit`](crate::ServerBuilder::without_automatic_limit).
@@ -155,13 +155,14 @@ impl Server {
         &mut self,
         methods: impl IntoIterator<Item = &'a str>,
     ) -> Result<(), BindError> {
-        methods.into_iter().try_for_each(|methods| self.router.turn_automatic_limit_off(methods))
+        let limits = &mut self.settings.method_limits;
+        methods.into_iter().try_for_each(|methods| limits.turn_automatic_limit_off(&self.router, methods))
     }
 
     /// Replaces the limits that the program has set, for `rpcnet-app`. The server must have all its methods and slots.
     #[doc(hidden)]
     pub fn override_limits(&mut self, entries: &[LimitOverride]) {
-        self.router.override_limits(entries);
+        self.settings.method_limits.override_limits(&self.router, entries);
     }
 
     /// Counts clients without an identity as listed if the program has set `allow_on_behalf`, for `rpcnet-app` in development.

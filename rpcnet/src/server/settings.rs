@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use super::{admission::Admission, call::gateways::TrustedGateways, defaults, keyed::node::ServerNode};
+use super::{
+    admission::Admission, call::gateways::TrustedGateways, defaults, keyed::node::ServerNode,
+    routing::method_limits::MethodLimits,
+};
 use crate::{
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
     wire::{Limits, ServerMemory},
@@ -28,6 +31,7 @@ pub(crate) struct ServerSettings {
     pub(crate) concurrent_calls_max: usize,
     pub(crate) queued_calls_max: Option<usize>,
     pub(crate) request_bytes_max: usize,
+    pub(crate) method_limits: MethodLimits,
     /// The admission control of the server. Created at the first use, when the limits are final.
     pub(crate) admission: OnceLock<Arc<Admission>>,
     pub(crate) shutdown_timeout: Duration,
@@ -54,6 +58,7 @@ impl Default for ServerSettings {
             concurrent_calls_max: defaults::CONCURRENT_CALLS_MAX,
             queued_calls_max: None,
             request_bytes_max: defaults::REQUEST_BYTES_MAX,
+            method_limits: MethodLimits::default(),
             admission: OnceLock::new(),
             shutdown_timeout: defaults::SHUTDOWN_TIMEOUT,
             replay_during_shutdown: None,

@@ -33,10 +33,7 @@ use self::{
     scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket},
     stream::SlotStreams,
 };
-use super::{
-    defaults,
-    routing::{method_limits::LimitKind, router::Router},
-};
+use super::defaults;
 use crate::{
     base::{MethodId, ResumeMark, Status, WaitLimit},
     call::{Context, MethodName},
@@ -74,6 +71,15 @@ type DecisionSender = oneshot::Sender<Result<Run, Refusal>>;
 
 /// The number of the connection of a call, and the method in its head.
 type CallSource = (u64, MethodId);
+
+/// The kind of limit of a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LimitKind {
+    Automatic,
+    /// The group of slots with this index.
+    Slots(usize),
+    Off,
+}
 
 /// The data of a method that calls read without the lock.
 #[derive(Debug)]
@@ -120,22 +126,20 @@ impl Admission {
         })
     }
 
-    /// Gives each method of the program its limit. Those of RpcNet have none, so that a full server can still be examined.
-    pub(super) fn add_methods(&self, router: &Router) {
+    /// Adds the methods that have a limit, and the groups of slots with their sizes. The index of a method is its position in `methods`.
+    pub(super) fn add_methods(&self, methods: &[(MethodName, LimitKind)], slots: &[(Arc<str>, usize)]) {
         let scheduler = &mut self.lock().scheduler;
-        let groups: Vec<_> = router.slots.iter().map(|group| scheduler.add_slots(group.count)).collect();
+        let groups: Vec<_> = slots.iter().map(|(_, count)| scheduler.add_slots(*count)).collect();
 
-        // A method with aliases has several entries.
-        let routes = router.own_routes().filter(|route| route.admission_index.get().is_none());
-        let methods = routes.map(|route| {
-            let (gate, slots) = match router.limit_kind(route) {
+        let methods = methods.iter().map(|(name, kind)| {
+            let (gate, slots) = match *kind {
                 LimitKind::Automatic => (Gate::Automatic, None),
-                LimitKind::Slots(group) => (Gate::Slots(groups[group]), Some(&router.slots[group].name)),
+                LimitKind::Slots(group) => (Gate::Slots(groups[group]), Some(Arc::clone(&slots[group].0))),
                 LimitKind::Off => (Gate::None, None),
             };
 
-            route.admission_index.get_or_init(|| scheduler.add_method(gate));
-            AdmittedMethod { name: route.name.clone(), gate, slots: slots.cloned(), computes: false.into() }
+            scheduler.add_method(gate);
+            AdmittedMethod { name: name.clone(), gate, slots, computes: false.into() }
         });
         self.methods.get_or_init(|| methods.collect());
     }

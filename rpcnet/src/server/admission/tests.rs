@@ -5,27 +5,18 @@ use std::{collections::VecDeque, sync::atomic::Ordering::SeqCst};
 use tokio::{task::JoinSet, time::advance};
 
 use super::*;
-use crate::{
-    base::MethodId,
-    server::routing::{handler::untyped_handler, slots::SlotGroup},
-    wire::CallHead,
-};
+use crate::wire::CallHead;
 
 const STEP: Duration = Duration::from_millis(10);
 
 /// Returns the admission of a server, a method with an automatic limit, and one with a single slot.
 fn admission(ceiling: usize) -> (Arc<Admission>, usize, usize) {
-    let mut router = Router::default();
-    for name in ["get", "render"] {
-        router.add_untyped(name, untyped_handler(|bytes| async { Ok(bytes) })).unwrap();
-    }
-    SlotGroup::new("gpu", 1, ["render"]).add_to(&mut router).unwrap();
-
     let admission = Admission::new(ceiling, None, u32::MAX, ServerMemory::new(0));
-    admission.add_methods(&router);
 
-    let index = |name| *router.find(MethodId::from_name(name)).unwrap().admission_index.get().unwrap();
-    (admission, index("get"), index("render"))
+    let get = (MethodName::Static("get"), LimitKind::Automatic);
+    let render = (MethodName::Static("render"), LimitKind::Slots(0));
+    admission.add_methods(&[get, render], &[("gpu".into(), 1)]);
+    (admission, 0, 1)
 }
 
 fn context(deadline: Option<std::time::Instant>) -> Context {

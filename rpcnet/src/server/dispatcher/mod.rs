@@ -26,9 +26,10 @@ use super::{
     keyed::{node::ServerNode, not_keyed_error},
     routing::{
         handler::{HandlerFuture, ReceivedRequest},
-        resumable::Handover,
+        resumable::{DrainCutoff, drain_cutoff},
         route::Route,
         router::Router,
+        versions::check_version,
     },
     settings::ServerSettings,
 };
@@ -75,7 +76,7 @@ impl RequestDispatcher {
     pub(crate) fn new(router: Router, settings: ServerSettings, started_at: std::time::Instant) -> Arc<Self> {
         router.resolve_access_rules(settings.gateways.on_behalf.as_deref().unwrap_or_default());
         router.pass_worker_to_routes();
-        settings.admission().add_methods(&router);
+        settings.method_limits.apply(&router, &settings.admission());
 
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
         settings.keyed_gauge.set_records(&cache.records);
@@ -175,11 +176,14 @@ impl RequestDispatcher {
         }))
     }
 
-    /// See [`Route::handover`].
+    /// See [`drain_cutoff`].
     #[inline]
-    pub(super) fn stream_handover(&self, context: &Context) -> Option<Handover> {
-        let head = Some(context.head()).filter(|head| head.streaming)?;
-        self.router.find(head.method)?.handover(context)
+    pub(super) fn drain_cutoff(&self, context: &Context) -> Option<DrainCutoff> {
+        let head = context.head();
+        if !head.streaming {
+            return None;
+        }
+        drain_cutoff(self.router.find(head.method)?, context)
     }
 
     fn find_route(&self, context: &Context) -> Result<&Arc<Route>, Status> {
@@ -237,7 +241,7 @@ impl RequestDispatcher {
         }
 
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
-        route.check_version(&mut request)?;
+        check_version(route, &mut request)?;
         if route.idempotency != Idempotency::Keyed && request.context.head().request_id.is_some() {
             return Err(not_keyed_error());
         }

@@ -31,7 +31,7 @@ use crate::{
         full_limits::ReadUsage,
         routing::{
             handler::{CallPermits, ReceivedRequest},
-            resumable::Handover,
+            resumable::DrainCutoff,
         },
     },
     telemetry::errors,
@@ -313,7 +313,8 @@ impl ServerConnectionHandler {
             }
         };
 
-        let (shared, handover) = (Arc::clone(&self.shared), self.dispatcher.stream_handover(&served.context));
+        let shared = Arc::clone(&self.shared);
+        let cutoff = self.dispatcher.drain_cutoff(&served.context);
         let cancellation =
             self.dispatcher.detaches_lazily(&served.context).then(|| served.context.cancellation());
         self.spawn(id, cancellation, async move {
@@ -324,7 +325,7 @@ impl ServerConnectionHandler {
                 let mut result = (&mut call).await;
                 served.finish_and_watch(&mut result);
                 respond(&shared, id, &served.context, result)
-                    .map(|stream| Box::pin(send_stream(stream, handover)))
+                    .map(|stream| Box::pin(send_stream(stream, cutoff)))
             };
             if let Some(stream) = stream {
                 stream.await;
@@ -471,15 +472,15 @@ fn respond(
     items.filter(|_| sends_items).map(|items| OutboundStreamTask::new(Arc::clone(shared), id, items))
 }
 
-/// Sends a response stream until its end, or until a drain hands it over. That also ends a stream whose client does not read.
-async fn send_stream(mut stream: OutboundStreamTask<ServerConnection>, handover: Option<Handover>) {
+/// Sends a response stream until its end, or until a drain cuts it off. That also ends a stream whose client does not read.
+async fn send_stream(mut stream: OutboundStreamTask<ServerConnection>, cutoff: Option<DrainCutoff>) {
     // The response has woken the task of the connection, and the stream can block.
     requeue().await;
 
     tokio::select! {
         biased;
         () = &mut stream => {}
-        Some(status) = async { Some(handover?.await) } => stream.abort(status),
+        Some(status) = async { Some(cutoff?.await) } => stream.abort(status),
     }
 }
 

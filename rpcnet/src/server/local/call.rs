@@ -21,7 +21,7 @@ use crate::{
         dispatcher::RequestDispatcher,
         routing::{
             handler::{CallPermits, ReceivedRequest},
-            resumable::Handover,
+            resumable::DrainCutoff,
         },
     },
     streaming::{StreamSender, Streaming},
@@ -96,7 +96,7 @@ async fn run_in_task(
     runtime: &Handle,
     mut lifetime: Lifetime,
 ) -> Result<Response, Status> {
-    let handover = dispatcher.stream_handover(&request.context);
+    let cutoff = dispatcher.drain_cutoff(&request.context);
     let call = dispatcher.dispatch(request)?;
     // A caller that no longer polls this call must not keep the services alive.
     drop(dispatcher);
@@ -121,7 +121,7 @@ async fn run_in_task(
     let Some(items) = response.items else { return Ok(response) };
 
     let (sender, batches) = Streaming::channel(1);
-    runtime.spawn(send_items(items, sender, lifetime, handover).in_current_span());
+    runtime.spawn(send_items(items, sender, lifetime, cutoff).in_current_span());
     requeue().await;
 
     let items = Streaming::from_results(BatchedItems { batches, batch: ItemQueue::default() });
@@ -157,9 +157,9 @@ async fn send_items(
     mut items: Streaming<Bytes>,
     sender: StreamSender<ItemQueue>,
     mut lifetime: Lifetime,
-    handover: Option<Handover>,
+    cutoff: Option<DrainCutoff>,
 ) {
-    let handover = async { Some(handover?.await) };
+    let cutoff = async { Some(cutoff?.await) };
     let send_all = async {
         loop {
             let mut batch = ItemQueue::default();
@@ -185,7 +185,7 @@ async fn send_items(
         status = lifetime.ended(Executed::Yes, "the deadline passed before the stream was complete") => Err(status),
         () = sender.closed() => return,
         end = send_all => end,
-        Some(status) = handover => Err(status),
+        Some(status) = cutoff => Err(status),
     };
     match end {
         Ok(()) => sender.finish(),

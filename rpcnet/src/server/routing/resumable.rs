@@ -1,4 +1,4 @@
-//! The server's part of resumable streams: checks the position of a continuation, and ends the streams that outlast a drain.
+//! The server's part of resumable streams: sends the start position, and ends the streams that outlast a drain.
 
 use std::time::Duration;
 
@@ -13,20 +13,21 @@ use crate::{
     transport::BoxFuture,
 };
 
-impl Route {
-    /// Returns a future with the status that ends the stream of this call in a drain, if its client resumes it.
-    ///
-    /// The stream has the whole grace period. Only its client can know whether another server takes it earlier.
-    pub(crate) fn handover(&self, context: &Context) -> Option<Handover> {
-        self.method?.descriptor.resume.and(ResumeMark::of(context.metadata()))?;
+/// Completes when a drain ends a stream, with the status after which the client continues it on another server.
+pub(crate) type DrainCutoff = BoxFuture<'static, Status>;
 
-        let notice = context.drain_notice()?.clone();
-        let running = notice.resumable_calls.subscribe();
-        Some(Box::pin(async move {
-            let _running = running;
-            hand_over_after(notice.draining().await).await
-        }))
-    }
+/// Returns the cutoff for the stream of this call, if its client resumes it.
+///
+/// The stream has the whole grace period. Only its client can know whether another server takes it earlier.
+pub(crate) fn drain_cutoff(route: &Route, context: &Context) -> Option<DrainCutoff> {
+    route.method?.descriptor.resume.and(ResumeMark::of(context.metadata()))?;
+
+    let notice = context.drain_notice()?.clone();
+    let running = notice.resumable_calls.subscribe();
+    Some(Box::pin(async move {
+        let _running = running;
+        hand_over_after(notice.draining().await).await
+    }))
 }
 
 /// Returns the encoded item of `Streaming::starting_after`, if the client of the current call has no position yet. For all other calls, the
@@ -67,8 +68,6 @@ pub(super) fn mark_error_of_relay(method: &MethodDescriptor) {
         extras.is_not_executed |= extras.nested_failures.stream_may_open_later;
     }
 }
-
-pub(crate) type Handover = BoxFuture<'static, Status>;
 
 /// Waits until a grace period is about to end, and returns the status that makes a client resume its stream.
 pub async fn hand_over_within(grace: Duration) -> Status {

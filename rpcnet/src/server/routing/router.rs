@@ -11,10 +11,8 @@ use parking_lot::Mutex;
 use super::{
     access::{AccessRule, AccessRules, AnonymousCalls, MethodPattern},
     handler::{Handler, untyped_handler},
-    method_limits::LimitKind,
     route::Route,
     service::Service,
-    slots::SlotGroup,
 };
 use crate::{
     base::{Executed, MethodId, Reason, Status},
@@ -34,12 +32,6 @@ pub(crate) struct Router {
     pub(crate) unknown_method_errors: Arc<MethodErrors>,
     /// The name of this server in its cluster.
     pub(crate) worker: Option<String>,
-    pub(crate) slots: Vec<SlotGroup>,
-    pub(super) without_automatic_limit: Vec<MethodPattern>,
-    /// The limits of the operator, which win over those of the program.
-    pub(super) limit_overrides: BTreeMap<MethodPattern, LimitKind>,
-    /// For handles: the patterns with which an operator overrides the limit of each method. Set only in an app.
-    pub(crate) limit_patterns: Arc<OnceLock<BTreeMap<String, String>>>,
     /// Shared with handles and with the method that returns the schema, because services can be added after their creation.
     pub(crate) services: Arc<Mutex<Vec<ServiceLayout>>>,
     /// Set when the server starts to serve, for its handles.
@@ -190,6 +182,16 @@ impl Router {
     /// Returns each method once for its name, and once for each alias.
     pub(crate) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.methods.values()
+    }
+
+    /// Returns the methods of the program. Those of RpcNet never have a limit.
+    pub(super) fn own_routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+        self.routes().filter(|route| !route.is_built_in())
+    }
+
+    /// Returns whether a method of the program matches `pattern`.
+    pub(super) fn has_match(&self, pattern: &MethodPattern) -> bool {
+        self.own_routes().any(|route| pattern.matches(&route.name))
     }
 
     /// Returns the number of open response streams.

@@ -13,75 +13,71 @@ use crate::{
     descriptor::{MethodDescriptor, MethodLayout},
 };
 
-impl Route {
-    /// Selects the codec of the response. Returns an error if the server cannot read the client's version of the call.
-    #[inline]
-    pub(crate) fn check_version(&self, request: &mut ReceivedRequest) -> Result<(), Status> {
-        let head = request.context.head();
-        request.response_codecs.named &= head.accepts_named;
-        if head.streaming {
-            self.check_continuation(&request.context)?;
-        }
-
-        match self.method {
-            Some(method) if method.fingerprint == head.fingerprint && self.streaming == head.streaming => {
-                Ok(())
-            }
-            _ => self.check_other_version(request),
-        }
+/// Selects the codec of the response. Returns an error if the server cannot read the client's version of the call.
+#[inline]
+pub(crate) fn check_version(route: &Route, request: &mut ReceivedRequest) -> Result<(), Status> {
+    let head = request.context.head();
+    request.response_codecs.named &= head.accepts_named;
+    if head.streaming {
+        check_continuation(route, &request.context)?;
     }
 
-    fn check_other_version(&self, request: &mut ReceivedRequest) -> Result<(), Status> {
-        let head = request.context.head();
-        request.response_codecs.bincode = Codec::of_message(&request.payload) == Codec::Bincode;
-        let typed = self.method.filter(|_| head.fingerprint != 0);
-        let has_other_streams =
-            |method: &MethodLayout| (method.fingerprint ^ head.fingerprint) & MethodLayout::STREAM_BITS != 0;
-        let lacks_stream = !head.items_follow
-            && self.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
-        if self.streaming != head.streaming || lacks_stream || typed.is_some_and(has_other_streams) {
-            return Err(incompatible_method(self.method, Executed::No, "the streams differ"));
-        }
-        if typed.is_none() {
-            request.payload = crate::base::align_start(std::mem::take(&mut request.payload));
+    match route.method {
+        Some(method) if method.fingerprint == head.fingerprint && route.streaming == head.streaming => Ok(()),
+        _ => check_other_version(route, request),
+    }
+}
 
-            // An untyped handler gets JSON from a generated client. The payload of other clients has no codec.
-            if head.fingerprint != 0 && Codec::of_message(&request.payload) == Codec::Named {
-                request.payload = arguments_as_json(&request.payload, &mut request.permits.memory)?;
-            }
-        }
-        if let Some(method) = self.method {
-            let result = method.check_renamed_arguments(&request.payload, head.fingerprint);
-            result.map_err(|error| undecodable_arguments(method, request, &error))?;
-        }
-        if typed.is_none() {
-            return Ok(());
-        }
+fn check_other_version(route: &Route, request: &mut ReceivedRequest) -> Result<(), Status> {
+    let head = request.context.head();
+    request.response_codecs.bincode = Codec::of_message(&request.payload) == Codec::Bincode;
+    let typed = route.method.filter(|_| head.fingerprint != 0);
+    let has_other_streams =
+        |method: &MethodLayout| (method.fingerprint ^ head.fingerprint) & MethodLayout::STREAM_BITS != 0;
+    let lacks_stream =
+        !head.items_follow && route.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
+    if route.streaming != head.streaming || lacks_stream || typed.is_some_and(has_other_streams) {
+        return Err(incompatible_method(route.method, Executed::No, "the streams differ"));
+    }
+    if typed.is_none() {
+        request.payload = crate::base::align_start(std::mem::take(&mut request.payload));
 
-        // Generated clients convert the whole call. A proxy without the types cannot do this.
-        let require_names = move |executed, message: &[u8]| match Codec::of_message(message) {
-            Codec::Json | Codec::Named => Ok(()),
-            Codec::Bincode => {
-                Err(incompatible_method(typed, executed, "the types differ, and the call is not in JSON"))
-            }
-        };
-        let check_item = move |item: Bytes| require_names(Executed::Yes, &item).map(|()| item);
-        request.items = request.items.take().map(|items| items.try_map(check_item));
-        require_names(Executed::No, &request.payload)
+        // An untyped handler gets JSON from a generated client. The payload of other clients has no codec.
+        if head.fingerprint != 0 && Codec::of_message(&request.payload) == Codec::Named {
+            request.payload = arguments_as_json(&request.payload, &mut request.permits.memory)?;
+        }
+    }
+    if let Some(method) = route.method {
+        let result = method.check_renamed_arguments(&request.payload, head.fingerprint);
+        result.map_err(|error| undecodable_arguments(method, request, &error))?;
+    }
+    if typed.is_none() {
+        return Ok(());
     }
 
-    /// Returns an error if the call continues a stream at a position that this method would ignore or misread.
-    fn check_continuation(&self, context: &Context) -> Result<(), Status> {
-        let Some(mark) = ResumeMark::of(context.metadata()).filter(ResumeMark::is_continuation) else {
-            return Ok(());
-        };
-        if self.method.is_some_and(|method| continues(method.descriptor, &mark)) {
-            return Ok(());
+    // Generated clients convert the whole call. A proxy without the types cannot do this.
+    let require_names = move |executed, message: &[u8]| match Codec::of_message(message) {
+        Codec::Json | Codec::Named => Ok(()),
+        Codec::Bincode => {
+            Err(incompatible_method(typed, executed, "the types differ, and the call is not in JSON"))
         }
+    };
+    let check_item = move |item: Bytes| require_names(Executed::Yes, &item).map(|()| item);
+    request.items = request.items.take().map(|items| items.try_map(check_item));
+    require_names(Executed::No, &request.payload)
+}
 
-        let difference = format!("the method does not resume its stream at `{:.128}`", mark.as_str());
-        Err(incompatible_method(self.method, Executed::No, &difference))
+/// Returns an error if the call continues a stream at a position that this method would ignore or misread.
+fn check_continuation(route: &Route, context: &Context) -> Result<(), Status> {
+    let Some(mark) = ResumeMark::of(context.metadata()).filter(ResumeMark::is_continuation) else {
+        return Ok(());
+    };
+    if route.method.is_some_and(|method| continues(method.descriptor, &mark)) {
+        return Ok(());
     }
+
+    let difference = format!("the method does not resume its stream at `{:.128}`", mark.as_str());
+    Err(incompatible_method(route.method, Executed::No, &difference))
 }
 
 fn continues(method: &MethodDescriptor, mark: &ResumeMark) -> bool {
