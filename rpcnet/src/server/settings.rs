@@ -72,6 +72,14 @@ impl Default for ServerSettings {
 }
 
 impl ServerSettings {
+    /// Returns whether the server has layers of either kind.
+    pub(crate) fn has_layers(&self) -> bool {
+        #[cfg(feature = "tower")]
+        return !self.layers.is_empty() || !self.once_layers.is_empty();
+        #[cfg(not(feature = "tower"))]
+        false
+    }
+
     pub(crate) fn total_connections_max(&self) -> usize {
         self.connections_max.min(self.files_max)
     }

@@ -19,34 +19,73 @@ use crate::{
     call::{Context, Response},
     server::{
         admission::Admission,
-        routing::{handler::HandlerFuture, route::Route},
+        routing::{
+            handler::{HandlerFuture, ReceivedRequest},
+            route::Route,
+        },
     },
 };
 
-/// The running calls. Each one holds a receiver, and its task ends when the sender is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct DetachedCalls([Mutex<Option<watch::Sender<()>>>; shard::COUNT]);
+/// The detached calls of a server.
+#[derive(Debug)]
+pub(crate) struct DetachedCalls {
+    /// Each running call holds a receiver, and its task ends when the sender is dropped.
+    running: [Mutex<Option<watch::Sender<()>>>; shard::COUNT],
+    admission: Arc<Admission>,
+    server_has_layers: bool,
+}
 
 impl DetachedCalls {
-    pub(crate) fn register(
+    pub(crate) fn new(admission: Arc<Admission>, server_has_layers: bool) -> Self {
+        Self { running: Default::default(), admission, server_has_layers }
+    }
+
+    /// Starts a call that continues if the client gives up. It has no deadline, because the calls of its handler would inherit that.
+    #[inline]
+    pub(crate) fn start<F>(
         &self,
         route: &Arc<Route>,
-        admission: &Arc<Admission>,
-        future: HandlerFuture,
-    ) -> DetachedCall {
-        let server = shard::of_thread(&self.0).lock().get_or_insert_default().subscribe();
-        DetachedCall { future, route: Arc::clone(route), admission: Arc::clone(admission), server }
+        mut request: ReceivedRequest,
+        run: impl FnOnce(ReceivedRequest) -> F,
+    ) -> HandlerFuture
+    where
+        F: Future<Output = Result<Response, Status>> + Send + 'static,
+    {
+        let is_lazy = self.detaches_lazily(&request.context);
+        if is_lazy {
+            request.context.ignore_deadline();
+        } else {
+            request.context = request.context.fork(None);
+        }
+
+        let context = request.context.clone();
+        let call = self.register(route, Box::pin(run(request)));
+        Box::pin(if is_lazy { call.run_in_place(context) } else { call.run_in_task(context) })
+    }
+
+    /// Returns whether a call that continues without its client gets no second task until the client gives up.
+    ///
+    /// A layer can have task-local values, which the handler would lose at that moment. It can also end the call while the handler
+    /// blocks its thread.
+    #[inline]
+    pub(crate) fn detaches_lazily(&self, context: &Context) -> bool {
+        context.head().request_id.is_some() && context.has_connection() && !self.server_has_layers
+    }
+
+    fn register(&self, route: &Arc<Route>, future: HandlerFuture) -> DetachedCall {
+        let server = shard::of_thread(&self.running).lock().get_or_insert_default().subscribe();
+        DetachedCall { future, route: Arc::clone(route), admission: Arc::clone(&self.admission), server }
     }
 
     /// Waits until the calls that have started so far have ended. Dropping the future aborts them.
     pub(crate) async fn join(&self) {
-        for calls in self.0.each_ref().map(|calls| calls.lock().take()).iter().flatten() {
+        for calls in self.running.each_ref().map(|calls| calls.lock().take()).iter().flatten() {
             calls.closed().await;
         }
     }
 }
 
-pub(crate) struct DetachedCall {
+struct DetachedCall {
     future: HandlerFuture,
     route: Arc<Route>,
     admission: Arc<Admission>,
@@ -56,11 +95,11 @@ pub(crate) struct DetachedCall {
 
 impl DetachedCall {
     /// Runs the call in the task that awaits its response. It moves to a new task if the response is dropped.
-    pub(crate) fn run_in_place(self, context: Context) -> DetachedResponse {
+    fn run_in_place(self, context: Context) -> DetachedResponse {
         DetachedResponse { context, place: Place::Here(self) }
     }
 
-    pub(crate) fn run_in_task(self, context: Context) -> DetachedResponse {
+    fn run_in_task(self, context: Context) -> DetachedResponse {
         DetachedResponse { context, place: Place::Task(self.spawn()) }
     }
 
@@ -97,7 +136,7 @@ impl DetachedCall {
 }
 
 /// The response of a detached call. Dropping it tells the handler that the client gave up.
-pub(crate) struct DetachedResponse {
+struct DetachedResponse {
     context: Context,
     place: Place,
 }

@@ -1,4 +1,5 @@
-//! The parts of one call that all its kinds share.
+//! The parts of one call: `gateways` verifies the caller that it names, `execution` polls its handler, and a `detached` one continues
+//! without its client.
 
 pub(super) mod detached;
 pub(super) mod execution;

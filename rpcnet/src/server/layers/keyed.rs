@@ -3,22 +3,28 @@
 
 use std::sync::Arc;
 
-use super::{LayeredCall, ServerRequest, queries::Trail};
+use super::{
+    layered_call::LayeredCall,
+    server_request::{Pass, ServerRequest},
+    stack::LayerStack,
+    trail::{Marks, Trail},
+};
 use crate::{
     base::{Executed, Reason, Status},
     call::Response,
 };
 
 /// Passes a keyed call to the layers.
-pub(crate) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
-    // Weak, so that a running call does not keep all services alive.
-    let dispatcher = Arc::downgrade(&request.dispatcher);
-    let (route, is_admitted) = (Arc::clone(&request.route), request.is_admitted);
-    let (mut context, message) = (request.context().clone(), request.request.payload.clone());
-    let trail = Arc::clone(request.trail.insert(Arc::default()));
+pub(super) async fn call(stack: Arc<LayerStack>, mut request: ServerRequest) -> Result<Response, Status> {
+    let calls = Arc::clone(&stack.keyed);
+    let route = Arc::clone(&request.route);
+    let is_admitted = request.pass == Pass::Admitted;
+    let mut context = request.context().clone();
+    let message = request.request.payload.clone();
+    let trail = Arc::clone(request.trail.insert(Trail::new(&stack.identities)));
 
     // The other rejections before the queue must stay quick and cheap. They shed load, deny access, or send the call to another worker.
-    let rejection = match LayeredCall::new(request).await {
+    let rejection = match LayeredCall::new(stack, request).await {
         Err(status)
             if status.executed() == Executed::No
                 && (is_admitted || status.reason() == Reason::QuotaExceeded) =>
@@ -28,12 +34,14 @@ pub(crate) async fn call(mut request: ServerRequest) -> Result<Response, Status>
         result => return result,
     };
 
-    let Trail { mut identities, has_passed, .. } = std::mem::take(&mut *trail.lock());
-    let Some(dispatcher) = dispatcher.upgrade().filter(|_| !has_passed) else { return Err(rejection) };
+    let Marks { mut identities, has_passed, .. } = std::mem::take(&mut *trail.marks());
+    if has_passed {
+        return Err(rejection);
+    }
     if let Some(identity) = identities.pop() {
         context.set_identity(identity);
     }
 
-    let may_have_run = Box::pin(dispatcher.may_have_record(&route, &context, &message)).await;
+    let may_have_run = Box::pin(calls.may_have_record(&route, &context, &message)).await;
     Err(if may_have_run { rejection.with_earlier_attempt() } else { rejection })
 }

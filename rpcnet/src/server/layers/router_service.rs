@@ -7,7 +7,7 @@ use std::{
 
 use tower::Service;
 
-use super::ServerRequest;
+use super::server_request::ServerRequest;
 use crate::{
     base::Status,
     call::{BoxError, ExecutionTracker, Response, ResponseFuture, ready_and_call},
@@ -65,7 +65,7 @@ impl RouterService {
     }
 
     /// Waits until the layers are ready, and calls them.
-    pub(crate) async fn oneshot(self, request: ServerRequest) -> Result<Response, Status> {
+    pub(super) async fn oneshot(self, request: ServerRequest) -> Result<Response, Status> {
         let tracker = request.tracker.clone();
         ready_and_call(self, request, &tracker).await
     }

@@ -10,23 +10,34 @@ use parking_lot::Mutex;
 
 use super::{
     expiry::{end_at_expiry, expiry_code},
-    queries::{Trail, omitted_arguments_error},
+    trail::{Trail, omitted_arguments_error},
 };
 use crate::{
     base::{Code, Executed, Reason, Status, align_start, time::saturating_add},
     call::{Context, ExecutionTracker, Response},
     codec::Codec,
-    descriptor::{CallKind, Idempotency, MethodDescriptor},
-    server::{
-        dispatcher::RequestDispatcher,
-        routing::{
-            handler::{ReceivedRequest, arguments_as_json},
-            route::Route,
-        },
+    descriptor::{CallKind, MethodDescriptor},
+    server::routing::{
+        handler::{HandlerFuture, ReceivedRequest, arguments_as_json},
+        route::Route,
     },
     transport::Identity,
     wire::Reservation,
 };
+
+/// Starts a call that all layers of a stack have passed on.
+pub(super) type Next =
+    Arc<dyn Fn(&Arc<Route>, ReceivedRequest) -> Result<HandlerFuture, Status> + Send + Sync>;
+
+/// The occasion on which a call passes through layers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    /// An ordinary call has arrived.
+    Arrival,
+    /// An ordinary call has left the queue, and is in the layers of `layer_once`.
+    Admitted,
+    Query,
+}
 
 /// A call that passes through the layers of a server.
 ///
@@ -36,9 +47,8 @@ use crate::{
 /// A layer can pass the call on or drop it, but not create one: this is how RpcNet knows [whether the call was passed
 /// on](crate::layer#errors-of-layers).
 pub struct ServerRequest {
-    pub(crate) dispatcher: Arc<RequestDispatcher>,
-    pub(crate) route: Arc<Route>,
-    pub(crate) request: ReceivedRequest,
+    pub(super) route: Arc<Route>,
+    pub(super) request: ReceivedRequest,
     /// The memory of `request`, to which [`payload`](Self::payload) can add.
     memory: Mutex<Reservation>,
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
@@ -47,22 +57,16 @@ pub struct ServerRequest {
     pub(crate) tracker: ExecutionTracker,
     /// The number of times that the layers have set the identity.
     identity_count: usize,
-    /// Whether the call has left the queue, and is in the layers of `layer_once`.
-    pub(super) is_admitted: bool,
-    pub(super) trail: Option<Arc<Mutex<Trail>>>,
+    pub(super) pass: Pass,
+    /// Only keyed calls and queries have one.
+    pub(super) trail: Option<Arc<Trail>>,
+    next: Next,
 }
 
 impl ServerRequest {
-    pub(crate) fn new(
-        dispatcher: &Arc<RequestDispatcher>,
-        route: &Arc<Route>,
-        mut request: ReceivedRequest,
-    ) -> Self {
-        let (dispatcher, route) = (Arc::clone(dispatcher), Arc::clone(route));
-        request.response_codecs.attachments &= !dispatcher.layers_can_read_responses;
+    pub(super) fn new(route: Arc<Route>, mut request: ReceivedRequest, pass: Pass, next: Next) -> Self {
         let memory = Mutex::new(std::mem::take(&mut request.permits.memory));
         Self {
-            dispatcher,
             route,
             request,
             memory,
@@ -70,8 +74,9 @@ impl ServerRequest {
             credentials_expire_at: None,
             tracker: ExecutionTracker::new(None),
             identity_count: 0,
-            is_admitted: false,
+            pass,
             trail: None,
+            next,
         }
     }
 
@@ -105,7 +110,7 @@ impl ServerRequest {
     /// A query never runs the method. Authenticate it like a call, but do not count it or use up its nonce. The layers of
     /// [`ServerBuilder::layer_once`](crate::ServerBuilder::layer_once) get no queries.
     pub fn is_query(&self) -> bool {
-        self.context().head().is_query() && self.route.idempotency == Idempotency::Keyed
+        self.pass == Pass::Query
     }
 
     /// Sets the identity of the caller, after a layer has authenticated it, for example by a token. Replaces the identity that the
@@ -134,7 +139,7 @@ impl ServerRequest {
     pub fn set_identity(&mut self, identity: Identity) {
         self.identity_count += 1;
         if let Some(trail) = &self.trail {
-            trail.lock().identities.push(identity.clone());
+            trail.marks().identities.push(identity.clone());
         }
         self.request.context.set_identity(identity);
     }
@@ -172,7 +177,7 @@ impl ServerRequest {
         let ReceivedRequest { context, payload, .. } = &self.request;
         if let Some(trail) = self.trail.as_ref().filter(|_| self.is_query() && payload == Codec::JSON_PREFIX)
         {
-            trail.lock().lacks_arguments = true;
+            trail.marks().lacks_arguments = true;
             return Box::new(Err(omitted_arguments_error()));
         }
 
@@ -191,30 +196,10 @@ impl ServerRequest {
         Codec::of_message(self.payload())
     }
 
-    /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.
-    pub(crate) async fn run(self) -> Result<Response, Status> {
-        let Self { dispatcher, route, mut request, memory, shown_payload, tracker, identity_count, .. } =
-            self;
-        if let Some(trail) = &self.trail {
-            trail.lock().has_passed = true;
-        }
-        if identity_count > 0 && self.is_admitted {
-            // Queries would look for the record of another caller.
-            let message = "call rejected: a layer of `layer_once` has set the identity; add it with `ServerBuilder::layer`";
-            return Err(Status::with_code(
-                Code::FailedPrecondition,
-                Reason::Unspecified,
-                Executed::No,
-                message,
-            ));
-        }
-        if identity_count > 0 && route.idempotency == Idempotency::Keyed {
-            let RequestDispatcher { layer_identities, cache, .. } = &*dispatcher;
-            layer_identities.handle_passed(&request.context, route.id, identity_count, cache);
-        }
-        if request.context.connection_identity().is_none() {
-            route.check_access_after_layers(request.context.identity())?;
-        }
+    /// Continues the call after all layers have passed it on.
+    pub(super) async fn run(self) -> Result<Response, Status> {
+        self.check_identity()?;
+        let Self { route, mut request, memory, shown_payload, tracker, next, .. } = self;
 
         request.permits.memory = memory.into_inner();
         if let Some(converted) = shown_payload.into_inner() {
@@ -230,15 +215,39 @@ impl ServerRequest {
             request.context.set_trace(trace);
         }
 
-        let start = if self.is_admitted {
-            RequestDispatcher::start_handler
-        } else {
-            RequestDispatcher::dispatch_to_handler
-        };
         let expiry = self.credentials_expire_at.map(|at| (at, expiry_code(&request.context)));
         request.items = end_at_expiry(request.items, expiry);
-        let response = tracker.track(async { start(&dispatcher, &route, request)?.await }).await?;
+        let response = tracker.track(async { next(&route, request)?.await }).await?;
         Ok(Response { items: end_at_expiry(response.items, expiry), ..response })
+    }
+
+    /// Records that the layers have passed the call on, and checks the identity that they have set.
+    fn check_identity(&self) -> Result<(), Status> {
+        let context = self.context();
+        if let Some(trail) = &self.trail {
+            trail.marks().has_passed = true;
+        }
+
+        if self.identity_count > 0 && self.pass == Pass::Admitted {
+            // Queries would look for the record of another caller.
+            let message = "call rejected: a layer of `layer_once` has set the identity; add it with `ServerBuilder::layer`";
+            return Err(Status::with_code(
+                Code::FailedPrecondition,
+                Reason::Unspecified,
+                Executed::No,
+                message,
+            ));
+        }
+        if self.identity_count > 0
+            && let Some(trail) = &self.trail
+        {
+            trail.count_identities(context, self.route.id, self.identity_count);
+        }
+
+        if context.connection_identity().is_none() {
+            self.route.check_access_after_layers(context.identity())?;
+        }
+        Ok(())
     }
 }
 

@@ -239,8 +239,8 @@ impl AcceptLoop {
 
         // The address is released as early as possible, because another server may wait for it.
         let replays = self.replay_during_shutdown.unwrap_or_else(|| signal.is_worker());
-        let outlasts_records = self.replay_until_expiry && !self.dispatcher.cache.records.is_shared();
-        if !(outlasts_records || replays && self.dispatcher.has_exclusive_records()) {
+        let outlasts_records = self.replay_until_expiry && !self.dispatcher.keyed.cache.records.is_shared();
+        if !(outlasts_records || replays && self.dispatcher.keyed.has_exclusive_records()) {
             self.stop_listening();
         }
         self.connections.values().for_each(ConnectionHandle::drain);
@@ -285,7 +285,7 @@ impl AcceptLoop {
 
     /// Answers repeats and queries until the newest record has expired, or until `time_left` is almost over.
     async fn replay_records(&mut self, time_left: Duration, signal: &ShutdownSignal) {
-        let needed = self.dispatcher.cache.records.time_until_expiry(Instant::now().into_std());
+        let needed = self.dispatcher.keyed.cache.records.time_until_expiry(Instant::now().into_std());
         let available = time_left.saturating_sub(CLOSING_TIME);
 
         if needed > available {

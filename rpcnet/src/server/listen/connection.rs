@@ -290,7 +290,7 @@ impl ServerConnectionHandler {
             Ok(accepted) => accepted,
             Err(status) => {
                 let context = Context::new(head, deadline, &self.peer_info);
-                self.dispatcher.start_call(context, received_at).finish(Err(&status));
+                self.dispatcher.measure_call(context, received_at).finish(Err(&status));
                 return send_error(&self.shared, id, status, None);
             }
         };
@@ -304,7 +304,7 @@ impl ServerConnectionHandler {
             permits: CallPermits { memory, _connection: Some(permit), ..CallPermits::default() },
         };
 
-        let mut served = self.dispatcher.start_call(context, received_at);
+        let mut served = self.dispatcher.measure_call(context, received_at);
         let mut call = match self.dispatcher.dispatch(request) {
             Ok(call) => call,
             Err(status) => {
@@ -316,7 +316,7 @@ impl ServerConnectionHandler {
         let shared = Arc::clone(&self.shared);
         let cutoff = self.dispatcher.drain_cutoff(&served.context);
         let cancellation =
-            self.dispatcher.detaches_lazily(&served.context).then(|| served.context.cancellation());
+            self.dispatcher.detached.detaches_lazily(&served.context).then(|| served.context.cancellation());
         self.spawn(id, cancellation, async move {
             wait_until_call_can_start(&shared).await;
 

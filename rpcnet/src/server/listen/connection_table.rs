@@ -56,7 +56,7 @@ fn client_network(peer: Peer) -> Option<IpAddr> {
 }
 
 impl<K: Copy + Ord> ConnectionTable<K> {
-    pub(crate) fn new(connections_max: usize) -> Self {
+    pub(super) fn new(connections_max: usize) -> Self {
         Self {
             connections_max,
             total_max: connections_max,
@@ -72,15 +72,15 @@ impl<K: Copy + Ord> ConnectionTable<K> {
         self.connections_max - self.connections_max / 4
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.connections.len()
     }
 
-    pub(crate) fn insert(&mut self, key: K, peer: Peer, now: Instant) {
+    pub(super) fn insert(&mut self, key: K, peer: Peer, now: Instant) {
         self.link(key, Entry { network: client_network(peer), last_busy: now });
     }
 
-    pub(crate) fn remove(&mut self, key: K) {
+    pub(super) fn remove(&mut self, key: K) {
         let Some(Entry { network, last_busy }) = self.connections.remove(&key) else { return };
         self.by_time.remove(&(last_busy, key));
         if let Some(network) = network

@@ -33,19 +33,19 @@ const BATCH_BYTES: usize = 16 << 10;
 
 /// A call from this process.
 pub(super) struct LocalCall {
-    pub(crate) request: Request,
-    pub(crate) head: CallHead,
-    pub(crate) peer: Arc<PeerInfo>,
-    pub(crate) memory: Reservation,
+    pub(super) request: Request,
+    pub(super) head: CallHead,
+    pub(super) peer: Arc<PeerInfo>,
+    pub(super) memory: Reservation,
     /// The runtime of the server. That of the caller can differ.
-    pub(crate) runtime: Handle,
+    pub(super) runtime: Handle,
     /// Aborts the call when it becomes true. The call holds it until its handler and its stream have ended.
     pub(super) is_stopped: Option<watch::Receiver<bool>>,
 }
 
 impl LocalCall {
     /// Runs and measures the call. Dropping the future cancels it.
-    pub(crate) async fn run(
+    pub(super) async fn run(
         self,
         dispatcher: Arc<RequestDispatcher>,
         now: Instant,
@@ -61,7 +61,7 @@ impl LocalCall {
         let lifetime = Lifetime { deadline: deadline.map(Instant::from_std), is_stopped };
 
         let context = Context::new(head, deadline, &peer);
-        let mut served = dispatcher.start_call(context.clone(), now);
+        let mut served = dispatcher.measure_call(context.clone(), now);
         let options = request.options;
         let request = ReceivedRequest {
             context,

@@ -58,7 +58,7 @@ impl AccessRule {
 }
 
 impl MethodPattern {
-    pub(crate) fn new(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         match text.strip_suffix('*') {
             Some("") => Self::All,
             Some(service) if service.ends_with('/') => Self::Service(service.to_owned()),
@@ -66,7 +66,7 @@ impl MethodPattern {
         }
     }
 
-    pub(crate) fn matches(&self, method: &str) -> bool {
+    pub(super) fn matches(&self, method: &str) -> bool {
         match self {
             Self::All => true,
             Self::Service(service) => method.starts_with(service.as_str()),
@@ -111,7 +111,7 @@ impl AccessRules {
 }
 
 /// Returns an error unless `caller` matches one of the allowed patterns.
-pub(crate) fn check_access(
+pub(super) fn check_access(
     allowed: &[IdentityPattern],
     caller: Option<&Identity>,
     method: &str,
@@ -134,7 +134,7 @@ pub(crate) fn check_access(
 
 /// Logs the first rejected call of a method, the tenth, the hundredth and so on. A wrong rule is then visible at the server, and
 /// no client can fill the log.
-pub(crate) fn log_denied_call(
+pub(super) fn log_denied_call(
     allowed: &[IdentityPattern],
     caller: Option<&Identity>,
     method: &str,

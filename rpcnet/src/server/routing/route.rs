@@ -30,7 +30,7 @@ pub(crate) struct Route {
     pub(crate) no_cancel: bool,
     /// Whether a keyed method may run again if the outcome of its first run is unknown.
     pub(crate) rerun_on_unknown: bool,
-    pub(crate) streaming: bool,
+    pub(super) streaming: bool,
     /// `None` for an untyped method.
     pub(crate) method: Option<&'static MethodLayout>,
     pub(crate) handler: Arc<dyn Handler>,
@@ -67,7 +67,7 @@ impl Route {
         (std::iter::once(method.id).chain(aliases).collect(), Arc::new(route))
     }
 
-    pub(crate) fn untyped(name: MethodName, id: MethodId, handler: Arc<dyn Handler>) -> Self {
+    pub(super) fn untyped(name: MethodName, id: MethodId, handler: Arc<dyn Handler>) -> Self {
         Self {
             errors: Arc::new(MethodErrors::new(name.clone())),
             name,
@@ -92,6 +92,12 @@ impl Route {
         self.name.starts_with("rpcnet/") || self.name.starts_with("rpcnet.")
     }
 
+    /// Denies a call that has arrived with the identity `caller`, unless the access rules allow it. Counts and logs the denial.
+    #[inline]
+    pub(crate) fn authorize(&self, caller: Option<&Identity>) -> Result<(), Status> {
+        self.check_access(caller).inspect_err(|_| self.record_denied_call(caller))
+    }
+
     /// Returns an error if an access rule forbids a call that has arrived with the identity `caller`.
     pub(crate) fn check_access(&self, caller: Option<&Identity>) -> Result<(), Status> {
         self.check_rules(caller, &[AnonymousCalls::RejectedAfterLayers, AnonymousCalls::Accepted])
@@ -113,9 +119,9 @@ impl Route {
         access::check_access(allowed, caller, &self.name)
     }
 
-    /// Counts a call that [`check_access`](Self::check_access) has rejected, and logs a few of them.
+    /// Counts a call that an access rule has rejected, and logs a few of them.
     #[cold]
-    pub(crate) fn record_denied_call(&self, caller: Option<&Identity>) {
+    fn record_denied_call(&self, caller: Option<&Identity>) {
         let count = self.denied_calls.fetch_add(1, Ordering::Relaxed) + 1;
         if let Some(Some(allowed)) = self.allowed_callers.get() {
             access::log_denied_call(allowed, caller, &self.name, count);

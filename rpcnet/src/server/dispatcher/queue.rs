@@ -1,0 +1,111 @@
+//! Checks the version of a call that has passed the layers, and lets it wait until its method has room.
+//!
+//! [`admission`](crate::server::admission) decides when a call starts, and when it is rejected.
+
+use std::sync::Arc;
+
+use super::runner::Runner;
+#[cfg(feature = "tower")]
+use crate::server::layers::{self, LayerStack, Layers};
+use crate::{
+    base::Status,
+    call::Response,
+    descriptor::Idempotency,
+    server::{
+        admission::{Admission, RunPermit},
+        keyed::{self, KeyedCalls},
+        routing::{
+            handler::{HandlerFuture, ReceivedRequest},
+            route::Route,
+            versions::check_version,
+        },
+    },
+};
+
+/// The part of the path of a call between its layers and its handler.
+#[derive(Debug)]
+pub(super) struct CallQueue {
+    admission: Arc<Admission>,
+    keyed: Arc<KeyedCalls>,
+    /// The layers of `ServerBuilder::layer_once`, if the server has any. They pass their calls to `runner`.
+    #[cfg(feature = "tower")]
+    once_layers: Option<Arc<LayerStack>>,
+    runner: Runner,
+}
+
+impl CallQueue {
+    pub(super) fn new(admission: Arc<Admission>, keyed: Arc<KeyedCalls>, runner: Runner) -> Self {
+        Self {
+            admission,
+            keyed,
+            #[cfg(feature = "tower")]
+            once_layers: None,
+            runner,
+        }
+    }
+
+    #[cfg(feature = "tower")]
+    pub(super) fn with_once_layers(self, layers: Layers) -> Self {
+        let runner = self.runner.clone();
+        let once_layers = layers.build(&self.keyed, move |route, request| runner.start(route, request));
+        Self { once_layers, ..self }
+    }
+
+    /// Starts a call at once if its method has room. Otherwise returns a future that first waits in the queue.
+    #[inline]
+    pub(super) fn enter(
+        self: &Arc<Self>,
+        route: &Arc<Route>,
+        mut request: ReceivedRequest,
+    ) -> Result<HandlerFuture, Status> {
+        // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
+        check_version(route, &mut request)?;
+        keyed::check_request_id(&self.keyed, route, &request.context)?;
+
+        // The methods of RpcNet have no index, and never wait.
+        if let Some(&method) = route.admission_index.get() {
+            request.permits.server = self.admission.try_admit(method, &request.context);
+
+            if request.permits.server.as_ref().is_none_or(RunPermit::computes) {
+                return Ok(Box::pin(Arc::clone(self).wait_and_start(Arc::clone(route), method, request)));
+            }
+        }
+        self.start_admitted(route, request)
+    }
+
+    /// Starts a call that cannot start at once. It is not detached and has no record before that, so its client can withdraw it.
+    async fn wait_and_start(
+        self: Arc<Self>,
+        route: Arc<Route>,
+        method: usize,
+        mut request: ReceivedRequest,
+    ) -> Result<Response, Status> {
+        let context = request.context.clone();
+
+        // The waits are boxed, so that a running call has no memory for them.
+        if let Some(permit) = &mut request.permits.server {
+            permit.let_others_arrive().await;
+        } else if route.idempotency == Idempotency::Keyed {
+            let wait =
+                Box::pin(keyed::wait_for_permit(&self.keyed, &route, method, &context, &request.payload));
+            (request.permits.server, request.permits.refusal) = wait.await?;
+        } else {
+            let wait = Box::pin(self.admission.admit(method, &context, context.head().queue.wait));
+            request.permits.server = Some(wait.await?);
+        }
+
+        let response = self.start_admitted(&route, request)?;
+        drop(self);
+        response.await
+    }
+
+    /// Passes a call that has left the queue to the layers of `layer_once`, or runs it.
+    #[inline]
+    fn start_admitted(&self, route: &Arc<Route>, request: ReceivedRequest) -> Result<HandlerFuture, Status> {
+        #[cfg(feature = "tower")]
+        if let Some(stack) = &self.once_layers {
+            return Ok(layers::call_once(stack, route, request));
+        }
+        self.runner.start(route, request)
+    }
+}

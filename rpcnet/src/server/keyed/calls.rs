@@ -1,0 +1,183 @@
+//! The state that the keyed calls of a server share, and the search for their records.
+
+use std::sync::{Arc, OnceLock};
+#[cfg(feature = "tower")]
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::{node::ServerNode, request_name::RequestName};
+use crate::{
+    base::{HandoverStep, Status},
+    call::Context,
+    codec::original_message,
+    idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, Turn, store::RecordState},
+    server::{
+        admission::Admission,
+        call::gateways::TrustedGateways,
+        routing::{handler::ReceivedRequest, route::Route},
+    },
+    wire::MethodVersions,
+};
+
+/// The records of a server, and all else that its keyed calls need.
+#[derive(Debug)]
+pub(crate) struct KeyedCalls {
+    pub(crate) cache: Arc<IdempotencyCache>,
+    pub(super) gateways: Arc<TrustedGateways>,
+    pub(super) admission: Arc<Admission>,
+    node: Option<Arc<dyn ServerNode>>,
+    /// Set by the first keyed call or query.
+    is_used: OnceLock<()>,
+}
+
+impl KeyedCalls {
+    pub(crate) fn new(
+        cache: Arc<IdempotencyCache>,
+        gateways: Arc<TrustedGateways>,
+        admission: Arc<Admission>,
+        node: Option<Arc<dyn ServerNode>>,
+    ) -> Self {
+        Self { cache, gateways, admission, node, is_used: OnceLock::new() }
+    }
+
+    /// Adds the properties of the records to the methods in the hello of a new connection.
+    pub(crate) fn describe_records(&self, methods: MethodVersions) -> MethodVersions {
+        let node = self.node.as_deref().map(ServerNode::id);
+        let terms = self.cache.handovers.handover_terms(Instant::now().into_std(), node);
+
+        methods
+            .with_handover(terms)
+            .with_short_queries(true)
+            .with_shared_records(self.cache.records.is_shared())
+    }
+
+    /// Returns whether there can be retries of keyed calls that no other server can answer.
+    pub(crate) fn has_exclusive_records(&self) -> bool {
+        self.is_used.get().is_some() && !self.cache.records.is_shared()
+    }
+
+    #[inline]
+    pub(super) fn mark_used(&self) {
+        self.is_used.get_or_init(|| ());
+    }
+
+    #[inline]
+    pub(super) fn identify(&self, route: &Route, context: &Context) -> Result<RequestName, Status> {
+        RequestName::of(route, context, &self.gateways)
+    }
+
+    /// Looks up the record of a request, and claims its id if it has none.
+    #[inline]
+    pub(super) fn look_up(
+        &self,
+        route: &Route,
+        key: RequestKey<'_>,
+        request: &ReceivedRequest,
+    ) -> KeyedCallAction {
+        let mut action = self.with_call(route, key, &request.context, &request.payload, |call| {
+            self.check_absence();
+            self.cache.begin(Instant::now().into_std(), call)
+        });
+        if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, route.method) {
+            claim.include_legacy_records(
+                key,
+                request.context.connection_identity(),
+                method,
+                &request.payload,
+            );
+        }
+        action
+    }
+
+    /// Returns true also if the store cannot be read, so that the claim reports the error.
+    pub(super) async fn may_be_in_store(
+        &self,
+        route: &Route,
+        key: RequestKey<'_>,
+        context: &Context,
+        message: &Bytes,
+    ) -> bool {
+        let records = &self.cache.records;
+        if !records.has_store() {
+            return false;
+        }
+
+        let claim = self.with_call(route, key, context, message, |call| {
+            records.store_claim(Instant::now().into_std(), call)
+        });
+        !matches!(records.read_record(&claim).await, Ok(RecordState::Missing))
+    }
+
+    /// Returns whether the request of a call that a layer has rejected has a record, or whether that cannot be found out quickly.
+    #[cfg(feature = "tower")]
+    pub(crate) async fn may_have_record(&self, route: &Route, context: &Context, message: &Bytes) -> bool {
+        /// A rejection must stay quick while the store is slow.
+        const READ_TIMEOUT: Duration = Duration::from_millis(500);
+
+        let Ok(name) = self.identify(route, context) else { return false };
+        let records = &self.cache.records;
+        let now = Instant::now().into_std();
+
+        let is_in_memory = records.has_record(records.secret().record_id(name.key()));
+        if is_in_memory || !records.has_store() {
+            return is_in_memory;
+        }
+
+        let claim =
+            self.with_call(route, name.key(), context, message, |call| records.store_claim(now, call));
+        let time_left =
+            context.deadline().map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
+        let read = tokio::time::timeout(READ_TIMEOUT.min(time_left / 2), records.read_for_rejection(claim));
+        read.await != Ok(Some(RecordState::Missing))
+    }
+
+    /// Counts this server as missed if its node was absent. The calls that have waited in its connections or in its queue
+    /// meanwhile would otherwise run before the report of any client.
+    pub(super) fn check_absence(&self) {
+        if let Some(node) = &self.node
+            && !self.cache.records.is_shared()
+            && let Some(age) = node.time_since_absence()
+        {
+            self.cache.handovers.handle_absence(Instant::now().into_std(), age);
+        }
+    }
+
+    /// Passes a call to `use_call` with the forms of its arguments that identify it.
+    fn with_call<T>(
+        &self,
+        route: &Route,
+        key: RequestKey<'_>,
+        context: &Context,
+        message: &Bytes,
+        use_call: impl FnOnce(&KeyedCall<'_>) -> T,
+    ) -> T {
+        let canonical = route.method.and_then(|method| {
+            // The portable form takes longer, and records in memory never meet another version of the types.
+            let has_store = self.cache.records.has_store();
+            let portable = if has_store { method.arguments.portable_message(message) } else { None };
+            portable.or_else(|| method.arguments.canonical_message(message))
+        });
+
+        use_call(&KeyedCall {
+            key,
+            arguments: &original_message(message),
+            canonical_arguments: canonical.as_deref(),
+            retry: context.retry(),
+            rerun_on_unknown: route.rerun_on_unknown,
+            turn: turn_of(context),
+        })
+    }
+}
+
+/// Returns the turn of a client that takes part in handovers.
+#[inline]
+pub(super) fn turn_of(context: &Context) -> Option<Turn> {
+    let handover = context.head().handover.as_ref()?;
+    Some(Turn {
+        number: handover.turn,
+        has_searched: handover.step == HandoverStep::Run { has_searched: true },
+        is_remote: context.has_connection(),
+    })
+}

@@ -1,0 +1,137 @@
+//! Runs a keyed request that holds its lease, and records its response.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::{
+    base::{Executed, FULL, Reason, Status, scheduling::requeue},
+    call::Response,
+    idempotency::{Alias, ExecutionLease, RequestWithSteps, Steps, store::StoredResponse},
+    server::{
+        admission::Admission,
+        call::{execution::Execution, gateways::hidden_record_error},
+        routing::{handler::ReceivedRequest, route::Route},
+    },
+};
+
+/// Fixes the order in which an aborted call drops its parts. A retry must not run before the destructors of the handler have.
+struct ClaimedExecution {
+    execution: Execution,
+    lease: ExecutionLease,
+}
+
+/// Runs a request, and records its response before returning it.
+///
+/// A request that did not run, because it was not admitted or its callers gave up while it was queued, leaves no record.
+///
+/// It is not an `async fn`, whose future would have room for each argument twice.
+#[inline]
+pub(super) fn execute(
+    route: Arc<Route>,
+    request: ReceivedRequest,
+    admission: Arc<Admission>,
+    lease: ExecutionLease,
+    alias: Option<Box<Alias>>,
+    steps: Option<Box<Steps>>,
+) -> impl Future<Output = Result<Response, Status>> {
+    let execution = Execution::new(&route, request);
+    let request = lease.running_request();
+    match steps {
+        Some(steps) => execution.request.context.set_running_request(RequestWithSteps { request, steps }),
+        None => execution.request.context.set_running_request(request),
+    }
+
+    let mut claimed = ClaimedExecution { execution, lease };
+    async move {
+        let ClaimedExecution { execution, lease } = &mut claimed;
+        lease.start_renewal();
+
+        let mut is_released = false;
+        let run = async {
+            // Before the admission, because a rejected rerun renews the record of the request too.
+            if execution.request.context.is_rerun() {
+                Box::pin(Steps::load(&execution.request.context)).await?;
+            }
+            confirm_admission(&route, &mut execution.request, &admission).await?;
+            // Only now, so that a request which this server has refused can run at another port.
+            if let Some(alias) = alias
+                && !Box::pin(alias.try_add(Instant::now().into_std())).await?
+            {
+                is_released = true;
+                return Err(hidden_record_error().with_executed(Executed::No));
+            }
+            if lease.is_in_store() {
+                // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
+                requeue().await;
+            }
+            (&mut *execution).await
+        };
+        let mut result = run.await;
+
+        if lease.is_in_store() {
+            result = Box::pin(lease.apply_report(&execution.request.context, result)).await;
+        }
+        if Steps::are_used(&execution.request.context) {
+            lease.stays_unfinished = Box::pin(Steps::end_run(&execution.request.context, &mut result)).await;
+        }
+        if execution.request.context.response_extras().is_not_executed {
+            lease.mark_not_executed();
+            execution.request.context.response_extras().follows_unknown_run |= lease.is_rerun;
+        }
+        drop(claimed.execution);
+
+        let result = result.map_err(|status| match status.reason() {
+            // Unchanged, so that the client continues with another server.
+            Reason::Draining => status,
+            _ => claimed.lease.rejected_status(status),
+        });
+        let stored = result.as_ref().map(StoredResponse::new);
+        if claimed.lease.is_in_store() {
+            // Boxed, so that a record in memory needs no room for the operations of a store.
+            Box::pin(claimed.lease.finish(stored)).await;
+        } else {
+            claimed.lease.complete(Instant::now().into_std(), stored);
+        }
+
+        // It has left no record here, but may have run at another port.
+        if is_released { Err(hidden_record_error()) } else { result }
+    }
+}
+
+/// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.
+async fn confirm_admission(
+    route: &Route,
+    request: &mut ReceivedRequest,
+    admission: &Arc<Admission>,
+) -> Result<(), Status> {
+    let ReceivedRequest { context, permits, .. } = request;
+    if context.is_replay_only() {
+        return Err(draining_error());
+    }
+    if let Some(refusal) = permits.refusal.take().filter(|refusal| refusal.reason() != FULL) {
+        return Err(refusal);
+    }
+
+    let Some(&method) = route.admission_index.get().filter(|_| permits.server.is_none()) else {
+        return Ok(());
+    };
+    let wait = async {
+        tokio::select! {
+            biased;
+            permit = admission.admit(method, context, None) => permit,
+            () = context.cancelled() => {
+                let message = "call rejected: it was cancelled or its deadline passed while it was queued on the server";
+                Err(Status::new(Reason::DeadlineExceeded, Executed::No, message))
+            }
+        }
+    };
+    // Boxed, because few calls need it.
+    permits.server = Some(Box::pin(wait).await?);
+    Ok(())
+}
+
+pub(super) fn draining_error() -> Status {
+    let message = "the server is draining and accepts no new calls: it has no result for this request id";
+    Status::new(Reason::Draining, Executed::No, message)
+}
