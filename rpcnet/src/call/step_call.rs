@@ -33,6 +33,10 @@ pub(crate) trait StepInvoker: Send + Sync {
     fn set_waiting(&self, is_waiting: bool) -> BoxFuture<'_, Result<(), Status>>;
 }
 
+/// Returns the step whose function runs in this task.
+///
+/// The function of a step calls ordinary generated clients, which have no parameter for the step. So the stub
+/// finds it in a task local.
 #[inline]
 pub(crate) fn current_step() -> Option<Arc<dyn StepInvoker>> {
     STEP.try_with(Option::clone).ok()?
