@@ -42,48 +42,74 @@ pub struct CallOptions {
     extra: Option<Arc<ExtraOptions>>,
 }
 
+/// The rarely used options. Each field except `internal` has a public setter of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct ExtraOptions {
     inherit_deadline: Option<bool>,
     idempotent: Option<bool>,
     metadata: Option<Arc<Metadata>>,
     trace: Option<TraceContext>,
+    wait_for_ready: Option<bool>,
+    first_sent_at: Option<Instant>,
+    on_behalf_of: Option<OnBehalfOf>,
+    internal: InternalOptions,
+}
+
+/// The values that the crates of RpcNet attach to a call. Users can neither set nor read them directly.
+///
+/// They are in the options, because layers pass the options on, also to another task, and because a new field
+/// in [`Request`](super::Request) would break the programs that construct one.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct InternalOptions {
     /// A parent with its `tracestate`. It stays here if `trace` is replaced by a span of the same trace.
     inherited_parent: Option<TraceParent>,
     /// Whether the name of the method comes from the client of a gateway, and can be invented.
     has_unverified_name: bool,
     /// Whether [`HttpCaller::add_to`](super::HttpCaller::add_to) has written the HTTP client in the metadata.
     names_http_caller: bool,
-    wait_for_ready: Option<bool>,
-    first_sent_at: Option<Instant>,
+    /// The hash of the first caller in a chain of calls. Origins take turns in the queue of a server.
     origin: Option<NonZeroU32>,
-    on_behalf_of: Option<OnBehalfOf>,
+    /// The mark of a call whose client resumes its stream.
     resume_mark: Option<ResumeMark>,
+    /// The hash of the argument that `#[rpc(route)]` names. A cluster client selects the worker by it.
     route_key: Option<u64>,
+    /// The link to the step that makes the call.
     step: Option<Arc<StepCall>>,
-    /// The large `Bytes` of the arguments. A new field in `Request` would break the programs that construct one.
+    /// The large `Bytes` of the arguments.
     attachments: Option<Arc<[Attachment]>>,
 }
 
 impl ExtraOptions {
+    /// Returns these options, with unset ones taken from `base`.
     fn or(&self, base: &Self) -> Self {
+        let has_own_metadata = self.metadata.is_some();
+
         Self {
             inherit_deadline: self.inherit_deadline.or(base.inherit_deadline),
             idempotent: self.idempotent.or(base.idempotent),
             metadata: self.metadata.as_ref().or(base.metadata.as_ref()).cloned(),
             trace: self.trace.or(base.trace),
-            inherited_parent: self.inherited_parent.as_ref().or(base.inherited_parent.as_ref()).cloned(),
-            has_unverified_name: self.has_unverified_name || base.has_unverified_name,
-            // The mark stays with the metadata for which it was set.
-            names_http_caller: if self.metadata.is_some() {
-                self.names_http_caller
-            } else {
-                base.names_http_caller
-            },
             wait_for_ready: self.wait_for_ready.or(base.wait_for_ready),
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
-            origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
+            internal: self.internal.or(&base.internal, has_own_metadata),
+        }
+    }
+}
+
+impl InternalOptions {
+    /// Returns these values, with unset ones taken from `base`. `has_own_metadata` is false if the call also
+    /// takes its metadata from the options of `base`.
+    fn or(&self, base: &Self, has_own_metadata: bool) -> Self {
+        // The mark stays with the metadata for which it was set.
+        let names_http_caller =
+            if has_own_metadata { self.names_http_caller } else { base.names_http_caller };
+
+        Self {
+            inherited_parent: self.inherited_parent.as_ref().or(base.inherited_parent.as_ref()).cloned(),
+            has_unverified_name: self.has_unverified_name || base.has_unverified_name,
+            names_http_caller,
+            origin: self.origin.or(base.origin),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
             route_key: self.route_key.or(base.route_key),
             step: self.step.as_ref().or(base.step.as_ref()).cloned(),
@@ -180,7 +206,7 @@ impl CallOptions {
         let extra = self.extra_mut();
         extra.on_behalf_of = Some(OnBehalfOf::new(caller.as_str()));
         // A cluster client throttles each origin separately.
-        extra.origin = Some(origin_of(caller));
+        extra.internal.origin = Some(origin_of(caller));
         self
     }
 
@@ -191,11 +217,11 @@ impl CallOptions {
 
     #[inline]
     pub(crate) fn step(&self) -> Option<&Arc<StepCall>> {
-        self.extra.as_ref()?.step.as_ref()
+        self.extra.as_ref()?.internal.step.as_ref()
     }
 
     pub(crate) fn set_step(&mut self, call: Arc<StepCall>) {
-        self.extra_mut().step = Some(call);
+        self.extra_mut().internal.step = Some(call);
     }
 
     /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call
@@ -258,11 +284,11 @@ impl CallOptions {
     /// Returns the attachments of the request that has these options.
     #[inline]
     pub(super) fn attachments(&self) -> &[Attachment] {
-        self.extra.as_ref().and_then(|extra| extra.attachments.as_deref()).unwrap_or_default()
+        self.extra.as_ref().and_then(|extra| extra.internal.attachments.as_deref()).unwrap_or_default()
     }
 
     pub(crate) fn set_attachments(&mut self, attachments: Option<Arc<[Attachment]>>) {
-        self.extra_mut().attachments = attachments;
+        self.extra_mut().internal.attachments = attachments;
     }
 
     /// Returns these options, with unset ones taken from `base`.
@@ -323,7 +349,8 @@ impl CallOptions {
 
     fn trace_state(&self, trace: TraceContext) -> Option<Arc<str>> {
         let state = self.get_metadata().and_then(|metadata| metadata.get(TRACE_STATE)).map(Arc::from);
-        let state = state.or_else(|| self.extra(|extra| extra.inherited_parent.clone())?.state_of(trace));
+        let state =
+            state.or_else(|| self.extra(|extra| extra.internal.inherited_parent.clone())?.state_of(trace));
         #[cfg(feature = "otel")]
         let state = state.or_else(|| crate::base::otel::current_parent()?.state_of(trace));
         state.or_else(|| Context::current()?.trace_parent()?.state_of(trace))
@@ -335,7 +362,7 @@ impl CallOptions {
     pub fn parent(mut self, parent: TraceParent) -> Self {
         let extra = self.extra_mut();
         extra.trace = Some(parent.context);
-        extra.inherited_parent = Some(parent);
+        extra.internal.inherited_parent = Some(parent);
         self
     }
 
@@ -344,7 +371,7 @@ impl CallOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn unverified_name(mut self) -> Self {
-        self.extra_mut().has_unverified_name = true;
+        self.extra_mut().internal.has_unverified_name = true;
         self
     }
 
@@ -352,7 +379,7 @@ impl CallOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn resume_mark(mut self, mark: ResumeMark) -> Self {
-        self.extra_mut().resume_mark = Some(mark);
+        self.extra_mut().internal.resume_mark = Some(mark);
         self
     }
 
@@ -360,11 +387,11 @@ impl CallOptions {
     #[doc(hidden)]
     #[inline]
     pub fn get_resume_mark(&self) -> Option<&ResumeMark> {
-        self.extra.as_ref()?.resume_mark.as_ref()
+        self.extra.as_ref()?.internal.resume_mark.as_ref()
     }
 
     pub(crate) fn route_key(mut self, key: u64) -> Self {
-        self.extra_mut().route_key = Some(key);
+        self.extra_mut().internal.route_key = Some(key);
         self
     }
 
@@ -385,14 +412,14 @@ impl CallOptions {
     #[doc(hidden)]
     #[inline]
     pub fn get_route_key(&self) -> Option<u64> {
-        self.extra.as_ref()?.route_key
+        self.extra.as_ref()?.internal.route_key
     }
 
     /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.
     #[doc(hidden)]
     #[must_use]
     pub fn origin(mut self, client: impl Hash) -> Self {
-        self.extra_mut().origin = Some(origin_of(client));
+        self.extra_mut().internal.origin = Some(origin_of(client));
         self
     }
 
@@ -402,7 +429,7 @@ impl CallOptions {
         let inherited = Context::inherited_terms();
         QueueTerms {
             priority: self.priority.or(of_method).or(inherited.priority),
-            origin: self.extra(|extra| extra.origin).or(inherited.origin),
+            origin: self.extra(|extra| extra.internal.origin).or(inherited.origin),
             wait: None,
         }
     }
@@ -413,16 +440,16 @@ impl CallOptions {
     }
 
     pub(crate) fn has_unverified_name(&self) -> bool {
-        self.extra.as_ref().is_some_and(|extra| extra.has_unverified_name)
+        self.extra.as_ref().is_some_and(|extra| extra.internal.has_unverified_name)
     }
 
     pub(super) fn mark_http_caller(mut self) -> Self {
-        self.extra_mut().names_http_caller = true;
+        self.extra_mut().internal.names_http_caller = true;
         self
     }
 
     pub(super) fn names_http_caller(&self) -> bool {
-        self.extra.as_ref().is_some_and(|extra| extra.names_http_caller)
+        self.extra.as_ref().is_some_and(|extra| extra.internal.names_http_caller)
     }
 
     /// Returns the timeout, if one is set.
@@ -524,7 +551,7 @@ impl CallOptions {
 
         self.priority = terms.priority;
         if terms.origin.is_some() {
-            self.extra_mut().origin = terms.origin;
+            self.extra_mut().internal.origin = terms.origin;
         }
     }
 
@@ -534,7 +561,7 @@ impl CallOptions {
 
         self.set_trace(Some(parent.context));
         if parent.state.is_some() {
-            self.extra_mut().inherited_parent = Some(parent);
+            self.extra_mut().internal.inherited_parent = Some(parent);
         }
     }
 }
