@@ -32,14 +32,13 @@ pub(crate) mod trial;
 pub mod watch;
 mod write_batch;
 
-pub(crate) use self::on_behalf::OnBehalfOf;
 pub use self::{
     error::{AppError, CallError, Cause, Result},
-    handover::{Handover, HandoverNote, HandoverStep, HandoverTerms, ServerRecords},
+    handover::{Handover, HandoverNote, HandoverStep, ServerRecords},
     http_status::HttpStatus,
     metadata::{InvalidMetadata, Metadata},
     method_id::MethodId,
-    queue_terms::{FULL, Priority, WaitLimit},
+    queue_terms::{Priority, WaitLimit},
     response_kind::ResponseKind,
     resume_mark::ResumeMark,
     sentence::Sentence,
@@ -47,8 +46,10 @@ pub use self::{
     trace_context::{InvalidTrace, TraceContext},
 };
 pub(crate) use self::{
+    handover::HandoverTerms,
+    on_behalf::OnBehalfOf,
     payload::{Attachment, Payload, PayloadParts, READ_CAPACITY_MIN, align_start},
-    queue_terms::QueueTerms,
+    queue_terms::{FULL, QueueTerms},
     response_kind::ResponseMark,
     write_batch::WriteBatch,
 };

@@ -31,7 +31,7 @@ pub enum Priority {
 
 /// The reason with which a server refuses a call that has reached its [`WaitLimit`]. The status has the expected wait as its
 /// `retry_after`, or none if the call would probably be rejected.
-pub const FULL: Reason = Reason::Other(27);
+pub(crate) const FULL: Reason = Reason::Other(27);
 
 /// The wait of a call whose client can try other servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,6 @@ use std::{any::TypeId, cell::Cell, ops::Deref};
 
 use bytes::{Bytes, BytesMut};
 
-pub use self::error_probe::ErrorProbe;
 use crate::{
     base::{AppError, Attachment, HttpStatus},
     codec::{CodecError, Codecs, Layout, MessageType, SharedMessage, WireValue, reflect::Traceable},
