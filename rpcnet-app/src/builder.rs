@@ -9,9 +9,9 @@ use std::{
 use futures_core::Stream;
 use rpcnet::{
     Address, Server, ServerBuilder,
-    private::{open_files, text::trim},
     schema::Schema,
     transport::Transport,
+    workspace::{open_files, text::trim},
 };
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId,

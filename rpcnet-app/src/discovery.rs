@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     Channel, Code, Codec, Identity, Server,
-    private::{service_of, task},
     transport::Transport,
+    workspace::{service_of, task},
 };
 use rpcnet_cluster::{
     Balancer, ClusterMembership, Node, Security, WorkerRegistry,

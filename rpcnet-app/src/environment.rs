@@ -10,7 +10,7 @@ use std::{
 
 use rpcnet::{
     Address,
-    private::{
+    workspace::{
         LimitOverride,
         text::{is_blank, may_be_secret, redact, unquote},
     },

@@ -10,8 +10,8 @@ use std::{
 };
 
 use rpcnet::{
-    private::{task, watch},
     transport::BoxFuture,
+    workspace::{task, watch},
 };
 use tokio::{
     task::JoinSet,

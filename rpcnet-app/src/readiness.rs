@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, fmt, time::Duration};
 
-use rpcnet::{private::warning_due, transport::BoxFuture};
+use rpcnet::{transport::BoxFuture, workspace::warning_due};
 use rpcnet_cluster::ClusterMembership;
 use tokio::time::{sleep, timeout};
 

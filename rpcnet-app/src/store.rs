@@ -1,6 +1,6 @@
 //! Opens the store that `RPCNET_STORE` names.
 
-use rpcnet::{CacheLimits, ServerBuilder, private::StoreUrl, store::RecordStore};
+use rpcnet::{CacheLimits, ServerBuilder, store::RecordStore, workspace::StoreUrl};
 
 use crate::error::StartError;
 

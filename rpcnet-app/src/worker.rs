@@ -1,7 +1,7 @@
 //! The RPC server of an app: its limits, its access rules and its announcement.
 
 use rpcnet::{
-    Address, DrainReport, Idempotency, Server, ServerHandle, private::LimitOverride, schema::Schema,
+    Address, DrainReport, Idempotency, Server, ServerHandle, schema::Schema, workspace::LimitOverride,
 };
 use rpcnet_cluster::{ClusterMembership, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;

@@ -59,7 +59,7 @@ pub(crate) fn seeds(arguments: &ArgMatches) -> rpcnet::Result<Vec<Address>> {
     let has_flag = arguments.value_source("seeds") == Some(clap::parser::ValueSource::CommandLine);
     let variable = std::env::var("RPCNET_RPC_SEEDS").unwrap_or_default();
     let rpc_seeds =
-        Some(rpcnet::private::text::unquote(&variable)).filter(|text| !text.is_empty() && !has_flag);
+        Some(rpcnet::workspace::text::unquote(&variable)).filter(|text| !text.is_empty() && !has_flag);
 
     let text = value(arguments, "ADDRESS").or(rpc_seeds).or_else(|| value(arguments, "seeds"));
     Ok(Address::parse_list(text.unwrap_or_default())?)

@@ -5,8 +5,8 @@ use std::{net::SocketAddr, sync::Arc};
 use clap::{Arg, ArgMatches, arg, parser::ValueSource};
 use rpcnet::{
     Address, CallOptions, Channel, Identity, Metadata,
-    private::text,
     transport::{Tcp, Transport, tls::Tls},
+    workspace::text,
 };
 use rpcnet_cluster::{ClusterMembership, Keyring, NodeId, Security};
 

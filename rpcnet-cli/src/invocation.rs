@@ -12,11 +12,11 @@ use futures_util::{Stream, StreamExt, stream};
 use rpcnet::{
     Address, AnyChannel, CallError, CallInvoker, CallOptions, Channel, Codec, Executed, Idempotency,
     InvalidMetadata, Reason, Request, Response, Status,
-    private::{
+    schema::{MethodSchema, Schema, ServiceSchema},
+    workspace::{
         plain_json::{self, ErrorDetails},
         text,
     },
-    schema::{MethodSchema, Schema, ServiceSchema},
 };
 use rpcnet_cluster::{Node, ResilientClient, Selector, WorkerRegistry};
 use serde::de::IgnoredAny;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use rpcnet::{
-    private::{nearest_name, text},
     schema::{Definition, Field, Presence, ServiceSchema, Type},
+    workspace::{nearest_name, text},
 };
 use serde_json::Value;
 

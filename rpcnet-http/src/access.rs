@@ -6,8 +6,8 @@ use axum::http::{HeaderMap, header, uri::Authority};
 use data_encoding::BASE64;
 use rpcnet::{
     Executed, Identity, Metadata, Reason, Status,
-    private::BearerTokens,
     transport::{IdentityPattern, Peer},
+    workspace::BearerTokens,
 };
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 use axum::http::HeaderValue;
 use rpcnet::{
     Address,
-    private::BearerTokens,
     schema::Schema,
     transport::{Tcp, Transport, tls::Tls},
+    workspace::BearerTokens,
 };
 
 use crate::{

@@ -18,7 +18,7 @@ pub(crate) fn layer(origins: Vec<HeaderValue>) -> CorsLayer {
         .allow_headers(AllowHeaders::mirror_request())
         .expose_headers([
             HeaderName::from_static("rpcnet-executed"),
-            HeaderName::from_static(rpcnet::private::ResumeMark::NAME),
+            HeaderName::from_static(rpcnet::workspace::ResumeMark::NAME),
             header::RETRY_AFTER,
             header::WWW_AUTHENTICATE,
         ])

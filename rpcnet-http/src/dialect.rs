@@ -9,7 +9,7 @@ use axum::{
 use bytes::Bytes;
 use rpcnet::{
     Codec, Executed, Reason, Status,
-    private::plain_json::{self, Output},
+    workspace::plain_json::{self, Output},
 };
 
 /// The form of a request and its response.

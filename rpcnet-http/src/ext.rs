@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rpcnet::{Address, Server, ServerBuilder, private::task};
+use rpcnet::{Address, Server, ServerBuilder, workspace::task};
 use rpcnet_cluster::{ClusterMembership, ClusterMembershipBuilder};
 
 use crate::{HttpError, HttpServer};

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use data_encoding::BASE64_NOPAD;
-use rpcnet::{Code, Executed, Reason, ResponseKind, Status, private::plain_json::ErrorDetails};
+use rpcnet::{Code, Executed, Reason, ResponseKind, Status, workspace::plain_json::ErrorDetails};
 use rpcnet_cluster::reason;
 use serde::Deserialize;
 use serde_json::json;
@@ -49,7 +49,7 @@ impl Failure {
         let is_keyed_retry =
             ["idempotency-key", "rpcnet-retry-age-ms"].iter().all(|name| headers.contains_key(*name));
         let may_have_run = is_keyed_retry && dialect == Dialect::Plain
-            || rpcnet::private::Sentence::EarlierAttempt.is_in(&self.status);
+            || rpcnet::workspace::Sentence::EarlierAttempt.is_in(&self.status);
         if may_have_run && self.method_error.is_none() {
             self.status = self.status.after_possible_run();
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::private::{open_files, reserve};
+use rpcnet::workspace::{open_files, reserve};
 use tokio::sync::Semaphore;
 
 /// The default of [`HttpLimits::connections_max`] where the limit of open files cannot be read.

@@ -102,11 +102,11 @@ impl Port {
                 }
                 Err(error) => {
                     if let Some(suppressed) =
-                        rpcnet::private::warning_due("failed HTTP accept", &error.to_string())
+                        rpcnet::workspace::warning_due("failed HTTP accept", &error.to_string())
                     {
                         tracing::warn!(%error, suppressed, "cannot accept an HTTP connection");
                     }
-                    rpcnet::private::open_files::handle_accept_error(&error);
+                    rpcnet::workspace::open_files::handle_accept_error(&error);
                     capacity.set_full();
                     connections.make_room(ACCEPT_RETRY_DELAY).await;
                 }

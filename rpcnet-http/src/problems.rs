@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use rpcnet::private::task;
+use rpcnet::workspace::task;
 use rpcnet_cluster::{
     ClusterMembership, Health, NodeId, WorkerHealth,
     status::{CallTree, Evidence, Member, MemberState, Problem, ServerStatus, Severity, Survey, diagnose},

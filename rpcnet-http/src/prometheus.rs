@@ -15,8 +15,8 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
     Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
-    private::text::Printable,
     transport::tls::{Expiry, certificates_in_use},
+    workspace::text::Printable,
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rpcnet::private::reserve;
+use rpcnet::workspace::reserve;
 use tokio::sync::Notify;
 
 use crate::access::Origin;

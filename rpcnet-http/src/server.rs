@@ -8,7 +8,7 @@ use std::{
 
 use rpcnet::{
     Address,
-    private::{OpenPort, PortKind},
+    workspace::{OpenPort, PortKind},
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::sync::watch;

@@ -1,6 +1,6 @@
 //! Creates and upgrades the tables in the schema `rpcnet`, or in that of a namespace.
 
-use rpcnet::private::namespace_name;
+use rpcnet::workspace::namespace_name;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
 use crate::error::DatabaseError;

@@ -8,8 +8,8 @@ use std::{
 
 use rpcnet::{
     AppError, DrainReport,
-    private::{task, watch},
     transport::BoxFuture,
+    workspace::{task, watch},
 };
 use rpcnet_cluster::{
     ClusterMembership, ResilientClient,

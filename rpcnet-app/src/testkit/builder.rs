@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use rpcnet::{AppError, Identity, private::task};
+use rpcnet::{AppError, Identity, workspace::task};
 use rpcnet_cluster::{
     ResilientClient,
     testkit::{AppHost, TestStore},

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use rpcnet::private::task;
+use rpcnet::workspace::task;
 use tokio::time::Instant;
 use tracing_subscriber::{
     EnvFilter,

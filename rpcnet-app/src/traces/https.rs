@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
-use rpcnet::private::LastingFault;
+use rpcnet::workspace::LastingFault;
 use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,

@@ -4,7 +4,7 @@ use rpcnet::{
     AnyChannel, Idempotency, Identity, Reason, Request, ServerBuilder, Status,
     layer::AuthorizeLayer,
     prelude::*,
-    private::{AttemptTerms, Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute},
+    workspace::{AttemptTerms, Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute},
 };
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;

@@ -166,7 +166,7 @@ async fn handwritten_json_with_a_former_name_runs_with_a_warning() {
     let channel = rpcnet::Channel::builder(&worker.rpc).connect().await.unwrap();
     let purge = |prefix: &[u8]| channel.call("Backups/purge", [prefix, br#"{"older_than":30}"#].concat());
 
-    purge(rpcnet::private::plain_json::PREFIX).await.unwrap_err();
+    purge(rpcnet::workspace::plain_json::PREFIX).await.unwrap_err();
     assert!(!warnings.text().contains("is ignored"));
 
     purge(rpcnet::Codec::JSON_PREFIX).await.unwrap();

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use futures_util::{StreamExt, stream};
-use rpcnet::private::service_of;
+use rpcnet::workspace::service_of;
 use rpcnet_cluster::status::{
     Cause, Evidence, Member, MemberState, Reading, STATUS_METHOD, Survey, diagnose, is_in,
 };

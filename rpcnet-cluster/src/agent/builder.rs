@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rpcnet::private::text::{split_list, warn_if_padded};
 use rpcnet::transport::{
     Address, Transport,
     memory::{MemoryHost, MemoryNetwork},
 };
+use rpcnet::workspace::text::{split_list, warn_if_padded};
 
 use super::{
     ClusterMembership, JoinError,
@@ -403,7 +403,7 @@ impl ClusterMembershipBuilder {
             reconcile: self.reconcile.map(|hook| hook.0),
         };
         if self.rpc_addr.is_some() {
-            rpcnet::private::announce_cluster_worker();
+            rpcnet::workspace::announce_cluster_worker();
         }
         let local_addr = Interface::of(bind).add_to(addr);
         if Interface::is_missing_in(local_addr) {

@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rpcnet::{Server, private::watch};
-use rpcnet::{private::task, transport::Transport};
+use rpcnet::{Server, workspace::watch};
+use rpcnet::{transport::Transport, workspace::task};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Sleep};

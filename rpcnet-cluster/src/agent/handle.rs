@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use rpcnet::{private::watch, transport::Transport};
+use rpcnet::{transport::Transport, workspace::watch};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use rpcnet::private::watch;
+use rpcnet::workspace::watch;
 use tokio::time::Instant;
 
 use crate::membership::{STREAM_SYNC_TIMEOUT, StreamFailure};

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use rpcnet::private::text;
+use rpcnet::workspace::text;
 use zeroize::Zeroizing;
 
 #[cfg(feature = "tls")]

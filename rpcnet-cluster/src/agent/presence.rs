@@ -6,7 +6,7 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use rpcnet::private::ServerNode;
+use rpcnet::workspace::ServerNode;
 use uuid::Uuid;
 
 use super::clock::now;

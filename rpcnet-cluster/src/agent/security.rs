@@ -5,11 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rpcnet::private::text::{self, is_blank, is_quote};
 use rpcnet::transport::{
     InvalidIdentityPattern,
     tls::{Tls, TlsError},
 };
+use rpcnet::workspace::text::{self, is_blank, is_quote};
 use serde::Deserialize;
 use thiserror::Error;
 

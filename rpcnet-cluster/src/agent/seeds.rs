@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rpcnet::{Address, private::LastingFault};
+use rpcnet::{Address, workspace::LastingFault};
 use tokio::time::Instant;
 
 use super::resolver::ResolveResult;

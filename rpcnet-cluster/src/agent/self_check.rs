@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use rpcnet::{
     Address, Identity,
-    private::{OpenPort, PortKind, text::trim},
     transport::Transport,
+    workspace::{OpenPort, PortKind, text::trim},
 };
 use tracing::warn;
 

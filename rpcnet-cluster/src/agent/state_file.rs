@@ -102,7 +102,7 @@ impl PersistedState {
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, StateFileError> {
         let text = String::from_utf8_lossy(bytes);
-        let mut lines = text.lines().map(rpcnet::private::text::trim);
+        let mut lines = text.lines().map(rpcnet::workspace::text::trim);
         if lines.next() != Some(FILE_HEADER) {
             return Err(StateFileError::NotAStateFile);
         }

@@ -10,8 +10,8 @@ use std::{
 use bytes::Bytes;
 use rpcnet::{
     Address, AppError, BindError, Channel, ChannelBuilder, Codec, Context, Server,
-    private::task,
     transport::{Tcp, Transport},
+    workspace::task,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rpcnet::{private::bind_udp, transport::BoxFuture};
+use rpcnet::{transport::BoxFuture, workspace::bind_udp};
 use socket2::SockRef;
 use tokio::net::UdpSocket;
 

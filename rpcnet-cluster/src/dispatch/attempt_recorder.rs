@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rpcnet::{
     Executed, MethodLayout, MethodName, Reason, Request, Response, ResponseKind, Status,
-    private::{Failure, FailureKind, Reply},
+    workspace::{Failure, FailureKind, Reply},
 };
 
 use super::{

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::{Status, private::HandoverNote};
+use rpcnet::{Status, workspace::HandoverNote};
 
 use super::{
     call_report::{AttemptEnd, AttemptReport, CallReport},

@@ -7,7 +7,7 @@ use std::{
 
 use rpcnet::{
     Idempotency, Request,
-    private::{ClusterRequestIds, ReplayableBody},
+    workspace::{ClusterRequestIds, ReplayableBody},
 };
 
 use super::{

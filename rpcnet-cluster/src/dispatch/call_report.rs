@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use rpcnet::{Status, private::text::Printable};
+use rpcnet::{Status, workspace::text::Printable};
 
 use crate::base::NodeId;
 

@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::join_all;
 use rpcnet::{
     Executed, Idempotency, Reason, Request, Response, ResponseKind, Status,
-    private::{
+    workspace::{
         CallSpan, DeadlineOrigin, Failure, ReplayableBody, SentCall, TrackedCall,
         plain_json::{self, ErrorDetails},
         take_unsent_id, watch,

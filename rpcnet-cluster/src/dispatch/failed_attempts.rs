@@ -2,7 +2,7 @@
 
 use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use rpcnet::{Code, Executed, Reason, Status, private::text::Printable};
+use rpcnet::{Code, Executed, Reason, Status, workspace::text::Printable};
 
 use super::{
     call_report::CallReport,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use rpcnet::{
     Context, Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer,
-    private::SentCall,
+    workspace::SentCall,
 };
 use tokio::time::Instant;
 

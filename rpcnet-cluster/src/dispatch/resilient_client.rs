@@ -7,9 +7,9 @@ use std::{
 
 use bytes::Bytes;
 use rpcnet::{
-    CallError, CallInvoker, CallOptions, Identity, Request, Response, ServerHandle, Status,
+    CallError, CallInvoker, CallOptions, Identity, MethodLayout, Request, Response, ServerHandle, Status,
     metrics::CallTimer,
-    private::{Codecs, Destination, MethodLayout, SentRequests},
+    workspace::{Codecs, Destination, SentRequests},
 };
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::private::{Handover, HandoverNote, HandoverStep, ServerRecords};
+use rpcnet::workspace::{Handover, HandoverNote, HandoverStep, ServerRecords};
 
 use crate::{
     base::NodeId,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rpcnet::{
     Executed, Reason, Status,
-    private::{TrackedCall, Twin},
+    workspace::{TrackedCall, Twin},
 };
 
 use super::{call::Call, plan::Attempt};

@@ -5,7 +5,7 @@
 
 use rpcnet::{
     Code, Executed, Reason, Status,
-    private::{Failure, FailureKind, Sentence},
+    workspace::{Failure, FailureKind, Sentence},
 };
 
 use crate::{

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::private::ConnectionProbe;
+use rpcnet::workspace::ConnectionProbe;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rpcnet::{CallOptions, Executed, Reason, Request, Status, private::DeadlineOrigin};
+use rpcnet::{CallOptions, Executed, Reason, Request, Status, workspace::DeadlineOrigin};
 use tokio::time::Instant;
 
 use super::Endpoint;

@@ -34,9 +34,10 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, Status,
-    private::ClusterRequestIds,
-    private::{ConnectionProbe, LastingFault, ServerRecords, task, text::Printable, watch},
     transport::Transport,
+    workspace::{
+        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, task, text::Printable, watch,
+    },
 };
 use tokio::{sync::mpsc, time::Instant};
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use rpcnet::private::watch;
+use rpcnet::workspace::watch;
 use tokio::time::timeout_at;
 
 use crate::agent::clock;

@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::private::{LastingFault, task};
+use rpcnet::workspace::{LastingFault, task};
 use tokio::{sync::oneshot, time::sleep};
 
 pub use self::{
@@ -141,7 +141,7 @@ impl Leases {
 
     fn request(&self, name: &str) -> io::Result<LeaseRequest> {
         // Otherwise a name from a file, with its line break, would be a second lease for the same job.
-        let name = rpcnet::private::text::trim(name);
+        let name = rpcnet::workspace::text::trim(name);
         let duration = self.duration;
 
         let problem = if name.is_empty() || name.len() > NAME_BYTES_MAX {

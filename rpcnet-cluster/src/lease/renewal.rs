@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::private::watch;
+use rpcnet::workspace::watch;
 use tokio::{
     sync::oneshot,
     time::{sleep_until, timeout},

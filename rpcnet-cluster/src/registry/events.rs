@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rpcnet::private::watch;
+use rpcnet::workspace::watch;
 
 use super::state::Snapshot;
 use crate::base::{ClusterEvent, Node, PublishedView, Subscription, View};

@@ -1,6 +1,6 @@
 //! The error of a registry that cannot select a worker.
 
-use rpcnet::private::text::Printable;
+use rpcnet::workspace::text::Printable;
 
 use crate::base::{Selector, SelectorError};
 

@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use rpcnet::private::watch;
+use rpcnet::workspace::watch;
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
-use rpcnet::{private::watch, transport::Transport};
+use rpcnet::{transport::Transport, workspace::watch};
 use tokio::time::Instant;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::private::task;
+use rpcnet::workspace::task;
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{

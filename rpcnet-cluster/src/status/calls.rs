@@ -6,8 +6,8 @@ use rpcnet::{
     metrics::{
         BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations, durations_by_handler, durations_by_replay,
     },
-    private::STREAM_ERROR,
     schema::Schema,
+    workspace::STREAM_ERROR,
 };
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use std::{
 
 use rpcnet::{
     metrics::OTHER_METHOD,
-    private::{service_of, text::Printable},
+    workspace::{service_of, text::Printable},
 };
 use serde::Serialize;
 

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
 use rpcnet::{
     CallOptions, KeyedCallStats, ServerHandle, ServerLoad,
-    private::{ErrorSample, FullLimit},
+    workspace::{ErrorSample, FullLimit},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -8,7 +8,7 @@ use std::{
 
 use rpcnet::{
     ServerHandle,
-    private::{LastingFault, text::Printable},
+    workspace::{LastingFault, text::Printable},
 };
 
 use super::{Problem, diagnosis::states::full_limit};

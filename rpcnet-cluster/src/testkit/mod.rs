@@ -63,7 +63,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rpcnet::{private::SeededRequestIds, transport::memory::MemoryNetwork};
+use rpcnet::{transport::memory::MemoryNetwork, workspace::SeededRequestIds};
 use tokio::time::Instant;
 use uuid::Uuid;
 

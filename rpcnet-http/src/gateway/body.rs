@@ -8,7 +8,7 @@ use axum::{
 };
 use flate2::write::MultiGzDecoder;
 use futures_util::StreamExt;
-use rpcnet::{Executed, Reason, Status, private::reserve};
+use rpcnet::{Executed, Reason, Status, workspace::reserve};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
@@ -110,7 +110,7 @@ impl Bodies {
         timeout(self.limits.read_timeout, read).await.map_err(|_| self.timed_out())??;
         reservation.shrink_to(message.len() - start);
 
-        let json = rpcnet::private::text::decode(&message[start..]);
+        let json = rpcnet::workspace::text::decode(&message[start..]);
         let json = json
             .map_err(|error| invalid_request(format!("the body is not JSON: {error}")))?
             .trim_ascii_start();

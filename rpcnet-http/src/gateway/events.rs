@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use rpcnet::{
     Executed, Reason, Status, Streaming,
-    private::{ResumeMark, hand_over_within},
+    workspace::{ResumeMark, hand_over_within},
 };
 
 use crate::{connection::ShutdownSignal, dialect::Encoding, failure::Failure};

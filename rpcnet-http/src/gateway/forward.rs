@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use rpcnet::{
     CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, Streaming,
     metrics::{CallTimer, OTHER_METHOD},
-    private::HttpCaller,
+    workspace::HttpCaller,
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;

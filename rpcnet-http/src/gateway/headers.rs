@@ -5,7 +5,7 @@ use std::{borrow::Cow, time::Duration};
 use axum::http::{HeaderMap, header::AsHeaderName};
 use rpcnet::{
     CallOptions, Code, Executed, Metadata, Reason, Status, TraceContext,
-    private::{ResumeMark, TRACE_STATE, TraceParent, parse_trace_state},
+    workspace::{ResumeMark, TRACE_STATE, TraceParent, parse_trace_state},
 };
 
 use crate::dialect::Dialect;

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
-    private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, Sentence},
+    workspace::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, Sentence},
 };
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Sends a call to the server of this process.
 
-use rpcnet::{Executed, Reason, Request, Response, Status, private::AttemptTerms};
+use rpcnet::{Executed, Reason, Request, Response, Status, workspace::AttemptTerms};
 
 use crate::{access::Caller, process::Process};
 

@@ -85,7 +85,7 @@ impl TestServer {
                 Peer::Socket(([192, 0, 2, 7], 80).into()),
                 None,
                 request,
-                rpcnet::private::AttemptTerms::default(),
+                rpcnet::workspace::AttemptTerms::default(),
             )
             .await
     }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::private::StoreUrl;
+use rpcnet::workspace::StoreUrl;
 use sqlx::{ConnectOptions, Executor, PgConnection, PgPool, Row, postgres::PgConnectOptions};
 
 use crate::error::{DatabaseError, READ_ONLY, within};

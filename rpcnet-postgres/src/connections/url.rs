@@ -1,6 +1,6 @@
 //! Reads the URL of a database without logging its values.
 
-use rpcnet::private::StoreUrl;
+use rpcnet::workspace::StoreUrl;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use super::password_file;

@@ -4,7 +4,7 @@ mod fence;
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
-use rpcnet::{private::StoreUrl, transport::BoxFuture};
+use rpcnet::{transport::BoxFuture, workspace::StoreUrl};
 use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore};
 use sqlx::{Connection, PgPool, Row, postgres::PgRow};
 

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
-    private::{Batch, Batches},
     store::{Claim, RecordId},
+    workspace::{Batch, Batches},
 };
 use sqlx::postgres::PgRow;
 use tokio::{

@@ -61,7 +61,7 @@ pub(super) async fn commit(
     match &result {
         Ok(()) => claimed.report(RequestOutcome::Responded(response)),
         Err(CommitError::RolledBack { .. }) => claimed.report(RequestOutcome::NotExecuted),
-        Err(error) if let Some(suppressed) = rpcnet::private::warning_due("failed commit", "") => {
+        Err(error) if let Some(suppressed) = rpcnet::workspace::warning_due("failed commit", "") => {
             tracing::warn!(%error, suppressed, "cannot commit a keyed call");
         }
         Err(_) => {}

@@ -20,11 +20,11 @@ use std::{
 
 use rpcnet::{
     Context,
-    private::{LastingFault, StoreUrl},
     store::{
         Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
+    workspace::{LastingFault, StoreUrl},
 };
 use serde::Serialize;
 use sqlx::{PgPool, Postgres, Transaction};

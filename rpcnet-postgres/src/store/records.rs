@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
-    private::warn_about_other_window,
     store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse},
+    workspace::warn_about_other_window,
 };
 use sqlx::{AssertSqlSafe, Connection, Executor, Row, postgres::PgRow};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::private::StoreUrl;
+use rpcnet::workspace::StoreUrl;
 
 /// The settings of a [`PostgresStore`](crate::PostgresStore). Servers that share the records can use different ones,
 /// except for the namespace. A parameter of the URL overrides the setting of the same name.

@@ -10,7 +10,7 @@ mod values;
 use std::collections::BTreeMap;
 
 use libfuzzer_sys::fuzz_target;
-use rpcnet::{Codec, fuzzing::decode_plain, private::plain_json::Output};
+use rpcnet::{Codec, fuzzing::decode_plain, workspace::plain_json::Output};
 use serde::{Serialize, de::DeserializeOwned};
 
 use self::values::{Document, Event, Lookup, Page, check_cost};

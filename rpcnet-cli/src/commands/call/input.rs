@@ -54,7 +54,7 @@ fn send_lines(
             INPUT_BYTES_MAX => {
                 return Err(format!("line {number} of standard input exceeds {INPUT_BYTES_MAX} bytes"));
             }
-            _ if rpcnet::private::text::trim(&line).is_empty() => continue,
+            _ if rpcnet::workspace::text::trim(&line).is_empty() => continue,
             _ => {}
         }
 

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use rpcnet::{
     Codec, Status, Streaming,
-    private::{
+    schema::{MethodSchema, Type},
+    workspace::{
         ResumeMark, Resumption,
         plain_json::{self, Output},
     },
-    schema::{MethodSchema, Type},
 };
 use serde_json::value::{RawValue, to_raw_value};
 

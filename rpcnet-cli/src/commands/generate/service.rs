@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rpcnet::{
     CallKind, Idempotency,
-    private::ResumeMark,
     schema::plain::{Form, Member, NamedType, PlainMethod, PlainService, Shape},
+    workspace::ResumeMark,
 };
 
 use super::syntax::{pascal_case, path_segment, unique_names};

@@ -110,7 +110,7 @@ impl FromStr for Key {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        let text = rpcnet::private::text::unquote(text).as_bytes();
+        let text = rpcnet::workspace::text::unquote(text).as_bytes();
         let encoding = match text.len() {
             64 => HEXLOWER_PERMISSIVE,
             44 => BASE64,

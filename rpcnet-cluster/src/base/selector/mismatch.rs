@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rpcnet::private::text::{is_blank, is_quote};
+use rpcnet::workspace::text::{is_blank, is_quote};
 
 use super::{Requirement, Selector, parse::is_word_char};
 

@@ -7,7 +7,7 @@ mod tests;
 
 use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 
-use rpcnet::private::text::Printable;
+use rpcnet::workspace::text::Printable;
 
 /// A condition on the tags of a worker, such as `role=worker, zone in (eu-1, eu-2)`.
 ///

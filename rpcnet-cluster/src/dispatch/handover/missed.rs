@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use rpcnet::{
     CacheLimits, CallOptions, Request,
-    private::{FailureKind, Handover, HandoverStep, ServerRecords, task, watch},
+    workspace::{FailureKind, Handover, HandoverStep, ServerRecords, task, watch},
 };
 use tokio::{task::JoinHandle, time::Instant};
 use uuid::Uuid;

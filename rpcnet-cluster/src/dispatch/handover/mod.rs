@@ -17,7 +17,7 @@
 //! | it fails in another way, for example in its store | the attempt fails |
 //!
 //! Two clients cannot both run the request if they contact one common worker. That worker names the target of the earlier turn to the
-//! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See `rpcnet::private::Handover`.
+//! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See `rpcnet::workspace::Handover`.
 
 mod missed;
 mod owners;
@@ -32,7 +32,7 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
     Executed,
-    private::{CallSpan, Handover, HandoverNote, HandoverStep, ServerRecords, text::Printable},
+    workspace::{CallSpan, Handover, HandoverNote, HandoverStep, ServerRecords, text::Printable},
 };
 
 use self::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rpcnet::private::{Handover, ServerRecords};
+use rpcnet::workspace::{Handover, ServerRecords};
 use uuid::Uuid;
 
 use super::query::{QueryFailure, reach};

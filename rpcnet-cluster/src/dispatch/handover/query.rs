@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Reason, Request, Status,
-    private::{CallSpan, Failure, FailureKind, Handover, ServerRecords, plain_json},
+    workspace::{CallSpan, Failure, FailureKind, Handover, ServerRecords, plain_json},
 };
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use rpcnet::{
     Executed, ResponseKind,
-    private::{Failure, text::Printable},
+    workspace::{Failure, text::Printable},
 };
 
 use super::{attempt::Attempt, room::RoomSearch, route::Route};

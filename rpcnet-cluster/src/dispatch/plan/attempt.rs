@@ -7,7 +7,7 @@ use std::{
 
 use rpcnet::{
     PriorAttempt,
-    private::{AttemptTerms, WaitLimit},
+    workspace::{AttemptTerms, WaitLimit},
 };
 
 use super::route::Route;

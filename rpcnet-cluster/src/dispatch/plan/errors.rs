@@ -7,7 +7,7 @@ use std::{
 
 use rpcnet::{
     Code, Executed, Reason, Status,
-    private::{service_of, text::Printable},
+    workspace::{service_of, text::Printable},
 };
 
 use super::route::Route;

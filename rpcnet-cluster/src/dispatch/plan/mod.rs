@@ -16,7 +16,7 @@ use std::{
 
 use rpcnet::{
     Executed, Reason, Response, ResponseKind, Status,
-    private::{AttemptTerms, Failure, FailureKind, Handover, HandoverStep, ResumeMark, text::Printable},
+    workspace::{AttemptTerms, Failure, FailureKind, Handover, HandoverStep, ResumeMark, text::Printable},
 };
 
 pub(super) use self::attempt::Attempt;

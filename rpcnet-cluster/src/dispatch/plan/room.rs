@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::{Status, private::WaitLimit};
+use rpcnet::{Status, workspace::WaitLimit};
 
 use super::route::{AvailableWorkers, Route};
 use crate::{

@@ -21,8 +21,8 @@ use rpcnet::{
     CacheLimits, CallOptions, Channel, Identity, Reason, Server, ServerBuilder, ServerHandle, Status,
     layer::AuthorizeLayer,
     prelude::*,
-    private::{Handover, HandoverStep},
     transport::{Transport, memory::MemoryNetwork},
+    workspace::{Handover, HandoverStep},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rpcnet::{
     Address, CallOptions, Channel, Codec, Executed, Identity, Metadata, Reason, Status, Streaming,
-    private::ResumeMark, transport::Transport,
+    transport::Transport, workspace::ResumeMark,
 };
 use tokio::time::{Instant, timeout};
 

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rpcnet::{
     Address, Reason, Status,
-    private::{Sentence, text::split_list},
     transport::{Tcp, Transport},
+    workspace::{Sentence, text::split_list},
 };
 use tokio::{sync::mpsc, time::Instant};
 
@@ -162,7 +162,7 @@ impl RemoteRegistryBuilder {
 
 /// Returns the addresses in an item that was converted from the text of a list.
 fn split_address_list(item: Address) -> Vec<Address> {
-    match rpcnet::private::unresolved_text(&item) {
+    match rpcnet::workspace::unresolved_text(&item) {
         Some(text) => split_list(text).map(Address::from).collect(),
         None => vec![item],
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rpcnet::{Address, Channel, Status, Streaming, private::task};
+use rpcnet::{Address, Channel, Status, Streaming, workspace::task};
 use tokio::{
     sync::mpsc,
     task::JoinSet,

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rpcnet::{Codec, private::task};
+use rpcnet::{Codec, workspace::task};
 use tokio::sync::{broadcast, oneshot};
 
 use super::{

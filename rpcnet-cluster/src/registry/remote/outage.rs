@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rpcnet::{
     Address, Executed, Reason, Status,
-    private::{LastingFault, Sentence},
+    workspace::{LastingFault, Sentence},
 };
 use tokio::time::Instant;
 

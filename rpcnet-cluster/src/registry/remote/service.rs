@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rpcnet::{
     AppError, Context, Service, StreamSender, Streaming,
-    private::{
+    workspace::{
         Sentence::{NotJoined, OtherCluster, Starting},
         task, watch,
     },

@@ -9,8 +9,8 @@ mod worker_list;
 use std::{collections::BTreeMap, sync::Arc};
 
 use rpcnet::{
-    private::text::{split_list, warn_if_padded},
     transport::{Tcp, Transport},
+    workspace::text::{split_list, warn_if_padded},
 };
 
 use self::static_source::StaticSource;

@@ -29,7 +29,7 @@ impl WorkerList {
     /// replace workers.
     pub(super) fn handle_list(&mut self, mut nodes: Vec<Node>) {
         if nodes.len() > WORKERS_MAX {
-            if rpcnet::private::warning_due("too many workers", "").is_some() {
+            if rpcnet::workspace::warning_due("too many workers", "").is_some() {
                 tracing::warn!(
                     found = nodes.len(),
                     WORKERS_MAX,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use rpcnet::{
     Identity,
     metrics::OTHER_METHOD,
-    private::{LIMITS_VARIABLE, STREAM_ERROR},
     transport::IdentityPattern,
+    workspace::{LIMITS_VARIABLE, STREAM_ERROR},
 };
 
 use super::{

@@ -1,6 +1,6 @@
 //! The lasting states of a process, which its own log reports too.
 
-use rpcnet::private::{FullLimit, Holder};
+use rpcnet::workspace::{FullLimit, Holder};
 
 use super::Problem;
 use crate::status::{LostQuorum, ServerStatus};

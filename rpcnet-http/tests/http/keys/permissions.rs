@@ -3,8 +3,8 @@
 use rpcnet::{
     CallOptions, Channel, Identity, Metadata, Reason, Server, ServerBuilder,
     layer::AuthorizeLayer,
-    private::{HttpCaller, KeyRoute},
     transport::tls::{Tls, development::CertificateAuthority},
+    workspace::{HttpCaller, KeyRoute},
 };
 use rpcnet_http::{HttpExt, HttpServer};
 use serde_json::json;

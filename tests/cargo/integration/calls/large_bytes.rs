@@ -232,7 +232,7 @@ async fn an_invoker_of_the_user_gets_the_whole_request() {
             self.0.invoke(request).await
         }
 
-        fn codecs(&self, method: Option<&rpcnet::MethodLayout>) -> rpcnet::private::Codecs {
+        fn codecs(&self, method: Option<&rpcnet::MethodLayout>) -> rpcnet::workspace::Codecs {
             self.0.codecs(method)
         }
     }

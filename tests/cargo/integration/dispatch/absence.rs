@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use rpcnet::{
     Channel, Codec, Request, Server,
     prelude::*,
-    private::{FailureKind, Handover, HandoverNote, HandoverStep},
+    workspace::{FailureKind, Handover, HandoverNote, HandoverStep},
 };
 use rpcnet_cluster::{LoadBalancing, testkit::TestNode};
 use tokio::time::sleep;

@@ -14,7 +14,7 @@ use rpcnet::{
     Channel, Identity, Reason, Request, ServerBuilder, Status,
     layer::{AuthorizeLayer, BearerLayer},
     prelude::*,
-    private::{FailureKind, Handover, HandoverStep},
+    workspace::{FailureKind, Handover, HandoverStep},
 };
 use rpcnet_cluster::LoadBalancing;
 

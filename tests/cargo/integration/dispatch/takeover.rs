@@ -12,7 +12,7 @@ use rpcnet::{
     Channel, Codec, Reason, Request, ServerBuilder, Status,
     layer::AuthorizeLayer,
     prelude::*,
-    private::{FailureKind, Handover, HandoverStep},
+    workspace::{FailureKind, Handover, HandoverStep},
 };
 use rpcnet_cluster::{
     LoadBalancing,

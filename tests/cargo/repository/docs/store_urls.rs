@@ -1,6 +1,6 @@
 //! Checks that each store URL that a reader can copy has room for ordinary traffic.
 
-use rpcnet::{CacheLimits, private::StoreUrl};
+use rpcnet::{CacheLimits, workspace::StoreUrl};
 use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 #[test]

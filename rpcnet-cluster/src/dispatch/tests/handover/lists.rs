@@ -17,7 +17,7 @@ enum Departure {
 #[derive(Debug)]
 struct Member(u8);
 
-impl rpcnet::private::ServerNode for Member {
+impl rpcnet::workspace::ServerNode for Member {
     fn id(&self) -> Uuid {
         *node(self.0, 1).id.as_uuid()
     }

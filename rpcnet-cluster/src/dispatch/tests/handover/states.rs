@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use rpcnet::{
     Codec, Request,
-    private::{FailureKind, HandoverNote},
+    workspace::{FailureKind, HandoverNote},
 };
 
 use super::*;

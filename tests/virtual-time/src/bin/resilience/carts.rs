@@ -11,7 +11,7 @@ use std::{
 use fastrand::Rng;
 use futures_util::{future::join_all, stream};
 use parking_lot::Mutex;
-use rpcnet::{prelude::*, private::watch};
+use rpcnet::{prelude::*, workspace::watch};
 use rpcnet_app::{
     AppBuilder,
     testkit::{TestApp, TestCluster, TestClusterExt},

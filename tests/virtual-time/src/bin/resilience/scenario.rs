@@ -32,7 +32,7 @@ pub(crate) fn run_scenario(scenario: &Scenario, seed: u64) -> Report {
 pub(crate) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
     // Code that does not take a seed uses the generator of this thread.
     fastrand::seed(seed);
-    let request_ids = rpcnet::private::SeededRequestIds::new(seed);
+    let request_ids = rpcnet::workspace::SeededRequestIds::new(seed);
     request_ids.use_on_this_thread();
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();

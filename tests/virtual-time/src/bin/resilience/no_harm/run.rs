@@ -6,7 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rpcnet::private::watch;
+use rpcnet::workspace::watch;
 use rpcnet_app::{AppBuilder, testkit::TestAppBuilder};
 use rpcnet_cluster::testkit::TestStore;
 use rpcnet_cluster::{LoadBalancing, Resilience, ResilientClient};
