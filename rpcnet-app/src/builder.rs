@@ -302,7 +302,7 @@ impl AppBuilder {
         }
         let node = node.http(&http).join().await?;
         if let Some(security) = self.security.as_ref().filter(|_| node.has_gossip()) {
-            discovery::accept_lookups(&mut server, &node, security);
+            discovery::accept_lookups(&server, &node, security);
         }
 
         let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use rpcnet::{
     Channel, Code, Codec, Identity, Server,
     transport::Transport,
-    workspace::{service_of, task},
+    workspace::{OtherWorkers, service_of, task},
 };
 use rpcnet_cluster::{
     Balancer, ClusterMembership, Node, Security, WorkerRegistry,
@@ -113,10 +113,10 @@ pub(crate) fn serve_feed(
 }
 
 /// Lets the other workers of a service ask whether a keyed HTTP call has a record here.
-pub(crate) fn accept_lookups(server: &mut Server, node: &ClusterMembership, security: &Security) {
+pub(crate) fn accept_lookups(server: &Server, node: &ClusterMembership, security: &Security) {
     let node = node.clone();
 
-    server.set_workers(security.tls().worker_identities(), move |sender, method| {
+    let workers = OtherWorkers::new(security.tls().worker_identities(), move |sender, method| {
         let node = node.clone();
         Box::pin(async move {
             let is_known = || node.visible_nodes().iter().any(|member| serves(member, &sender, &method));
@@ -128,6 +128,7 @@ pub(crate) fn accept_lookups(server: &mut Server, node: &ClusterMembership, secu
             tokio::time::timeout(ANNOUNCEMENT_TIME, announced).await.is_ok()
         })
     });
+    server.worker_settings().other_workers = Some(workers);
 }
 
 /// Returns whether a member has this identity, and can get calls of this method.

@@ -1,7 +1,9 @@
 //! The RPC server of an app: its limits, its access rules and its announcement.
 
 use rpcnet::{
-    Address, DrainReport, Idempotency, Server, ServerHandle, schema::Schema, workspace::LimitOverride,
+    Address, DrainReport, Idempotency, Server, ServerHandle,
+    schema::Schema,
+    workspace::{AnonymousCalls, LimitOverride},
 };
 use rpcnet_cluster::{ClusterMembership, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;
@@ -16,7 +18,6 @@ pub(crate) struct Worker {
     clients: Clients,
     /// Whether its store is one for several workers.
     shares_records: bool,
-    limit_overrides: Vec<LimitOverride>,
     _membership: LeaveOnDrop,
 }
 
@@ -38,18 +39,19 @@ struct LeaveOnDrop(ClusterMembership);
 
 impl Worker {
     pub(crate) fn new(
-        mut server: Server,
+        server: Server,
         node: &ClusterMembership,
         clients: Clients,
         shares_records: bool,
         limit_overrides: Vec<LimitOverride>,
     ) -> Self {
+        let mut settings = server.worker_settings();
+        settings.limit_overrides = Some(limit_overrides);
         // Each program on this host can call all methods anyway.
-        if matches!(clients, Clients::AnonymousOnThisHost) {
-            server.trust_anonymous_on_behalf();
-        }
+        settings.trusts_anonymous_on_behalf = matches!(clients, Clients::AnonymousOnThisHost);
+        drop(settings);
 
-        Self { server, clients, shares_records, limit_overrides, _membership: LeaveOnDrop(node.clone()) }
+        Self { server, clients, shares_records, _membership: LeaveOnDrop(node.clone()) }
     }
 
     pub(crate) fn set_limits(
@@ -64,9 +66,7 @@ impl Worker {
         }
 
         let unlimited = unlimited.iter().map(String::as_str);
-        self.server.without_automatic_limit(unlimited).map_err(StartError::Server)?;
-        self.server.override_limits(&self.limit_overrides);
-        Ok(())
+        self.server.without_automatic_limit(unlimited).map_err(StartError::Server)
     }
 
     pub(crate) fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {
@@ -77,9 +77,11 @@ impl Worker {
         match self.clients {
             _ if rules.is_empty() => {}
             Clients::WithCertificates => {}
-            Clients::IdentifiedByHttp => self.server.apply_rules_after_layers(false),
+            Clients::IdentifiedByHttp => {
+                self.server.worker_settings().anonymous_calls = AnonymousCalls::RejectedAfterLayers;
+            }
             Clients::AnonymousOnThisHost => {
-                self.server.apply_rules_after_layers(true);
+                self.server.worker_settings().anonymous_calls = AnonymousCalls::Accepted;
                 warn!(
                     "the access rules are off for callers without an identity, so all programs on this host can call all \
                      methods unless a layer rejects them; set RPCNET_SECURITY"
@@ -97,7 +99,7 @@ impl Worker {
         http: &HttpServer,
         lifetime: impl FnOnce(ServerHandle) -> F,
     ) -> (DrainReport, T) {
-        let Self { mut server, clients, shares_records, _membership, .. } = self;
+        let Self { server, clients, shares_records, _membership } = self;
 
         if !node.has_gossip() && !shares_records {
             warn_about_unrouted_keys(&server.handle().schema());
@@ -105,7 +107,7 @@ impl Worker {
 
         // The workers have no identity with which they could vouch for the clients of the application.
         if matches!(clients, Clients::AnonymousOnThisHost) && http.has_authenticated_service() {
-            server.trust_anonymous_workers();
+            server.worker_settings().trusts_anonymous_workers = true;
         }
 
         // In this order, no client sees a worker that accepts calls and has not announced its services.

@@ -50,16 +50,21 @@ pub use crate::{
 // The server of a worker:
 // - `rpcnet-cluster` links it to its node, and shows its full limits and the open ports in a diagnosis.
 // - `rpcnet-http` lists its own port, and ends a resumable stream before a graceful shutdown does.
-// - `rpcnet-app` overrides its limits from the environment.
+// - `rpcnet-app` overrides its limits from the environment, and sets whom it trusts.
 // - `rpcnet-cluster`, `rpcnet-app` and `rpcnet-cli` find the service in a method name as its router does.
 pub use crate::idempotency::announce_cluster_worker;
 pub use crate::server::{
+    call::gateways::OtherWorkers,
     full_limits::{FullLimit, Holder},
     keyed::node::ServerNode,
     listen::open_ports::{OpenPort, PortKind},
-    routing::method_limits::{LIMITS_VARIABLE, LimitOverride},
-    routing::resumable::hand_over_within,
-    routing::router::service_of,
+    routing::{
+        access::AnonymousCalls,
+        method_limits::{LIMITS_VARIABLE, LimitOverride},
+        resumable::hand_over_within,
+        router::service_of,
+    },
+    worker_settings::WorkerSettings,
 };
 
 // Stores. `rpcnet-postgres` parses URLs, names namespaces, batches writes and warns as the stores of this

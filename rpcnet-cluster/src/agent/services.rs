@@ -56,7 +56,8 @@ impl ClusterMembership {
     pub(super) fn announce_to_clients_of(&self, server: &Server) {
         if self.has_gossip() {
             let presence = Arc::clone(&self.inner.publisher.presence);
-            server.set_node(LocalNode { id: self.local_node_id(), presence });
+            let node = LocalNode { id: self.local_node_id(), presence };
+            server.worker_settings().node.get_or_insert(Arc::new(node));
         }
     }
 

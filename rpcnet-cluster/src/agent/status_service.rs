@@ -67,9 +67,8 @@ impl ClusterMembership {
         self.announce_to_clients_of(server);
 
         let label = self.visible_node(self.local_node_id()).map(|node| node.label).unwrap_or_default();
-        server.set_worker_name(
-            format!("{label} at {}", server.local_addr()).trim_start_matches(" at ").to_owned(),
-        );
+        let name = format!("{label} at {}", server.local_addr());
+        server.worker_settings().name = Some(name.trim_start_matches(" at ").to_owned());
 
         let handle = server.handle();
         self.register(server, STATUS_METHOD, true, move |node, ()| {

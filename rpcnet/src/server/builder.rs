@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 #[cfg(feature = "tower")]
 use super::layers::{RouterService, ServerRequest};
@@ -498,6 +499,7 @@ impl ServerBuilder {
             identity,
             router,
             settings,
+            worker_settings: Mutex::default(),
             listener,
             address,
             shutdown_signal: ShutdownSignal::new(),

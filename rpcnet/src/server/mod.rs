@@ -6,7 +6,7 @@
 pub(crate) mod admission;
 pub(crate) mod bind_error;
 pub(crate) mod builder;
-mod call;
+pub(crate) mod call;
 mod defaults;
 mod dispatcher;
 pub(crate) mod full_limits;
@@ -21,6 +21,7 @@ pub(crate) mod routing;
 pub(crate) mod server;
 mod settings;
 pub(crate) mod shutdown;
+pub(crate) mod worker_settings;
 
 #[cfg(test)]
 mod tests;

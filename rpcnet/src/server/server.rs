@@ -1,32 +1,28 @@
 //! A server that is bound to its address.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::DerefMut, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::{
     admission::ServerLoad,
     bind_error::BindError,
     defaults,
     handle::ServerHandle,
-    keyed::node::ServerNode,
     listen::{accept::AcceptLoop, open_ports::OpenPort, starting::StartingListener},
     routing::{
-        access::{AccessRule, AnonymousCalls},
-        handler::untyped_handler,
-        method_limits::LimitOverride,
-        router::Router,
-        self_check::warn_about_settings,
-        service::Service,
-        slots::SlotGroup,
+        access::AccessRule, handler::untyped_handler, router::Router, self_check::warn_about_settings,
+        service::Service, slots::SlotGroup,
     },
     settings::ServerSettings,
     shutdown::ShutdownSignal,
+    worker_settings::WorkerSettings,
 };
 use crate::{
     base::AppError,
     idempotency::KeyedCallMonitor,
-    transport::{Address, Identity, IdentityPattern, InvalidIdentityPattern, Listener},
+    transport::{Address, Identity, InvalidIdentityPattern, Listener},
 };
 
 /// A server that is bound to an address. It accepts connections when [`serve`](Self::serve) is called.
@@ -48,6 +44,7 @@ use crate::{
 pub struct Server {
     pub(super) router: Router,
     pub(super) settings: ServerSettings,
+    pub(super) worker_settings: Mutex<WorkerSettings>,
     pub(super) listener: Box<dyn Listener>,
     pub(crate) address: Address,
     pub(super) shutdown_signal: ShutdownSignal,
@@ -159,49 +156,12 @@ impl Server {
         methods.into_iter().try_for_each(|methods| limits.turn_automatic_limit_off(&self.router, methods))
     }
 
-    /// Replaces the limits that the program has set, for `rpcnet-app`. The server must have all its methods and slots.
+    /// Returns the settings that `rpcnet-app` and `rpcnet-cluster` add to a bound server. They apply when it starts to serve.
+    ///
+    /// It takes `&self` because `ClusterMembership::announce_services` has only that. The result holds a lock.
     #[doc(hidden)]
-    pub fn override_limits(&mut self, entries: &[LimitOverride]) {
-        self.settings.method_limits.override_limits(&self.router, entries);
-    }
-
-    /// Counts clients without an identity as listed if the program has set `allow_on_behalf`, for `rpcnet-app` in development.
-    #[doc(hidden)]
-    pub fn trust_anonymous_on_behalf(&mut self) {
-        self.settings.gateways.trusts_anonymous = true;
-    }
-
-    /// Lets clients without an identity name the HTTP client of a keyed call, for `rpcnet-app` in development.
-    #[doc(hidden)]
-    pub fn trust_anonymous_workers(&mut self) {
-        self.settings.gateways.trusts_anonymous_workers = true;
-    }
-
-    /// Lets other workers look for the records of their HTTP clients, for `rpcnet-app`. Their certificate must match one of
-    /// `patterns`, and `check` must accept its identity for the name of the method.
-    #[doc(hidden)]
-    pub fn set_workers(
-        &mut self,
-        patterns: Vec<IdentityPattern>,
-        check: impl Fn(Identity, String) -> crate::transport::BoxFuture<'static, bool> + Send + Sync + 'static,
-    ) {
-        self.settings.gateways.workers = (!patterns.is_empty()).then(|| (patterns, Box::new(check) as _));
-    }
-
-    /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
-    /// that also gets none from the layers runs only with `accepts_anonymous`.
-    #[doc(hidden)]
-    pub fn apply_rules_after_layers(&mut self, accepts_anonymous: bool) {
-        #[cfg(feature = "tower")]
-        let has_layers = !self.settings.layers.is_empty();
-        #[cfg(not(feature = "tower"))]
-        let has_layers = false;
-
-        self.router.set_anonymous_calls(match (accepts_anonymous, has_layers) {
-            (true, _) => AnonymousCalls::Accepted,
-            (false, true) => AnonymousCalls::RejectedAfterLayers,
-            (false, false) => AnonymousCalls::Rejected,
-        });
+    pub fn worker_settings(&self) -> impl DerefMut<Target = WorkerSettings> {
+        self.worker_settings.lock()
     }
 
     /// Adds the only method of a service under the name of a method of RpcNet, for `rpcnet-app`. Clients call it as before.
@@ -213,18 +173,6 @@ impl Server {
         service: impl Service,
     ) -> Result<(), BindError> {
         Ok(self.router.add_built_in(name, name_in_layers, service)?)
-    }
-
-    /// Sets the server's node. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn set_node(&self, node: impl ServerNode) {
-        self.settings.node.get_or_init(|| Arc::new(node));
-    }
-
-    /// Sets the name with which the errors of this server appear in the logs of its clients, for `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn set_worker_name(&mut self, name: String) {
-        self.router.worker = Some(name);
     }
 
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.
@@ -264,8 +212,18 @@ impl Server {
     /// there. Calls that still run after [`shutdown_timeout`](crate::ServerBuilder::shutdown_timeout) are aborted.
     /// [`ServerHandle::drain`] does the same with a timeout of its own, and returns the number of aborted calls.
     pub async fn serve_with_shutdown(self, shutdown: impl Future<Output = ()>) {
-        let Self { router, settings, listener, address, shutdown_signal, identity, open_port: _listed } =
-            self;
+        let Self {
+            mut router,
+            mut settings,
+            worker_settings,
+            listener,
+            address,
+            shutdown_signal,
+            identity,
+            open_port: _listed,
+        } = self;
+
+        worker_settings.into_inner().apply(&mut router, &mut settings);
         warn_about_settings(&router, &address, identity.as_ref());
 
         AcceptLoop::new(listener, router, settings).run(shutdown_signal, shutdown).await;

@@ -24,7 +24,7 @@ pub(crate) struct ServerSettings {
     pub(crate) store: Option<Arc<dyn RecordStore>>,
     pub(crate) keyed_gauge: KeyedCallMonitor,
     pub(crate) gateways: TrustedGateways,
-    pub(crate) node: OnceLock<Arc<dyn ServerNode>>,
+    pub(crate) node: Option<Arc<dyn ServerNode>>,
     pub(crate) connections_max: usize,
     /// Lowers the total of `connections_max`, but not the share of one network: all clients can come through one proxy.
     pub(crate) files_max: usize,
@@ -52,7 +52,7 @@ impl Default for ServerSettings {
             store: None,
             keyed_gauge: KeyedCallMonitor::default(),
             gateways: TrustedGateways::default(),
-            node: OnceLock::new(),
+            node: None,
             connections_max: defaults::CONNECTIONS_MAX,
             files_max: usize::MAX,
             concurrent_calls_max: defaults::CONCURRENT_CALLS_MAX,
@@ -72,6 +72,14 @@ impl Default for ServerSettings {
 }
 
 impl ServerSettings {
+    /// Returns whether the server has layers that can authenticate a call: those of `ServerBuilder::layer`.
+    pub(crate) fn has_outer_layers(&self) -> bool {
+        #[cfg(feature = "tower")]
+        return !self.layers.is_empty();
+        #[cfg(not(feature = "tower"))]
+        false
+    }
+
     /// Returns whether the server has layers of either kind.
     pub(crate) fn has_layers(&self) -> bool {
         #[cfg(feature = "tower")]

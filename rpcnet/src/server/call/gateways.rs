@@ -25,7 +25,34 @@ use crate::{
 pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + Sync>;
 
 /// Returns whether the cluster has a worker with this identity that serves the method with this name.
-pub(super) type WorkerCheck = Box<dyn Fn(Identity, String) -> BoxFuture<'static, bool> + Send + Sync>;
+type WorkerCheck = Box<dyn Fn(Identity, String) -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// The other workers of a cluster, which may send lookups.
+pub struct OtherWorkers {
+    certificates: Vec<IdentityPattern>,
+    check: WorkerCheck,
+}
+
+impl OtherWorkers {
+    /// The certificate of a worker must match one of `certificates`, and `check` must accept its identity for the name of the method.
+    pub fn new(
+        certificates: Vec<IdentityPattern>,
+        check: impl Fn(Identity, String) -> BoxFuture<'static, bool> + Send + Sync + 'static,
+    ) -> Self {
+        Self { certificates, check: Box::new(check) }
+    }
+
+    /// Returns false if no certificate can match.
+    pub(crate) fn can_exist(&self) -> bool {
+        !self.certificates.is_empty()
+    }
+}
+
+impl fmt::Debug for OtherWorkers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OtherWorkers").field("certificates", &self.certificates).finish_non_exhaustive()
+    }
+}
 
 /// The nodes that may name other callers.
 #[derive(Default)]
@@ -33,8 +60,7 @@ pub(crate) struct TrustedGateways {
     /// The identity of this server, which its replicas have too.
     pub(crate) own_identity: Option<Identity>,
     pub(crate) patterns: Vec<IdentityPattern>,
-    /// The certificates that other workers can have, and the check of their membership.
-    pub(crate) workers: Option<(Vec<IdentityPattern>, WorkerCheck)>,
+    pub(crate) workers: Option<OtherWorkers>,
     /// The clients that may call all methods on behalf of others, or `None` if the program has not set any.
     pub(crate) on_behalf: Option<Vec<IdentityPattern>>,
     /// The clients that may call steps, or `None` if the program has not set any.
@@ -180,14 +206,14 @@ impl TrustedGateways {
     }
 
     fn may_be_worker(&self, node: Option<&Identity>) -> bool {
-        let patterns = self.workers.iter().flat_map(|(patterns, _)| patterns);
+        let patterns = self.workers.iter().flat_map(|workers| &workers.certificates);
         node.is_some_and(|node| patterns.into_iter().any(|pattern| pattern.matches(node)))
     }
 
     /// Returns an error unless the sender of a lookup is a worker of its method, and its HTTP client may call that method.
     pub(crate) async fn check_lookup(&self, route: &Route, context: &Context) -> Result<(), Status> {
         let is_worker = match (&self.workers, context.identity()) {
-            (Some((_, check)), Some(sender)) => check(sender.clone(), route.name.to_string()).await,
+            (Some(workers), Some(sender)) => (workers.check)(sender.clone(), route.name.to_string()).await,
             _ => false,
         };
         if !is_worker {

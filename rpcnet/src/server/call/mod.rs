@@ -3,4 +3,4 @@
 
 pub(super) mod detached;
 pub(super) mod execution;
-pub(super) mod gateways;
+pub(crate) mod gateways;

@@ -110,8 +110,8 @@ impl RequestDispatcher {
 
         let cache = IdempotencyCache::new(settings.cache, settings.store, started_at);
         settings.keyed_gauge.set_records(&cache.records);
-        let node = settings.node.into_inner();
-        let keyed = Arc::new(KeyedCalls::new(cache, Arc::clone(&gateways), Arc::clone(&admission), node));
+        let keyed =
+            Arc::new(KeyedCalls::new(cache, Arc::clone(&gateways), Arc::clone(&admission), settings.node));
 
         // Each part holds the one that follows it, so the path is built from its end.
         let detached = Arc::new(DetachedCalls::new(Arc::clone(&admission), has_layers));

@@ -10,14 +10,15 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct AccessRules {
     rules: Vec<AccessRule>,
-    pub(super) anonymous_calls: AnonymousCalls,
+    pub(crate) anonymous_calls: AnonymousCalls,
     /// Whether the server listens on the loopback interface without TLS.
     pub(crate) is_unsecured_loopback: bool,
 }
 
 /// The treatment of a call of a restricted method that arrives without an identity.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AnonymousCalls {
+pub enum AnonymousCalls {
+    /// The call is rejected before the layers.
     #[default]
     Rejected,
     /// The rules apply to the identity that a layer sets. Without one, the call is rejected.

@@ -1,6 +1,6 @@
 //! The methods of a server: their handlers, their access rules, their versions and the kind of their limit.
 
-pub(super) mod access;
+pub(crate) mod access;
 pub(super) mod handler;
 pub(crate) mod method_limits;
 pub(crate) mod resumable;

@@ -143,10 +143,6 @@ impl Router {
         Ok(())
     }
 
-    pub(crate) fn set_anonymous_calls(&mut self, anonymous_calls: AnonymousCalls) {
-        self.access_rules.anonymous_calls = anonymous_calls;
-    }
-
     pub(crate) fn access_rules(&self) -> &AccessRules {
         &self.access_rules
     }

@@ -14,6 +14,7 @@ use crate::{
     call::{AttemptTerms, HttpCaller, KeyRoute, Request},
     layer::{AuthorizeLayer, ServerRequest},
     rpc_trait,
+    server::call::gateways::OtherWorkers,
     transport::{Identity, Peer, memory::MemoryNetwork},
 };
 
@@ -110,7 +111,7 @@ impl TestServer {
             })
         };
 
-        let mut server = Server::builder()
+        let server = Server::builder()
             .transport(MemoryNetwork::new(1).host([10, 0, 0, 1]))
             .service(PaymentsServer::new(()))
             .allow("*", ["shop"])
@@ -124,7 +125,9 @@ impl TestServer {
             .unwrap();
 
         let certificates = vec!["worker".parse().unwrap(), "stranger".parse().unwrap()];
-        server.set_workers(certificates, |sender, _| Box::pin(async move { sender.as_str() == "worker" }));
+        let workers =
+            OtherWorkers::new(certificates, |sender, _| Box::pin(async move { sender.as_str() == "worker" }));
+        server.worker_settings().other_workers = Some(workers);
 
         let handle = server.handle();
         tokio::spawn(server.serve());

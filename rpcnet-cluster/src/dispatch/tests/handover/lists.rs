@@ -29,7 +29,7 @@ impl rpcnet::workspace::ServerNode for Member {
 
 async fn start_member(cluster: &Cluster, number: u8) -> ServerHandle {
     let server = cluster.bind(number, 80).await;
-    server.set_node(Member(number));
+    server.worker_settings().node = Some(Arc::new(Member(number)));
     spawn(server)
 }
 

@@ -1,0 +1,54 @@
+//! The settings of a server that is a worker of a cluster.
+
+use std::sync::Arc;
+
+use super::{
+    call::gateways::OtherWorkers,
+    keyed::node::ServerNode,
+    routing::{access::AnonymousCalls, method_limits::LimitOverride, router::Router},
+    settings::ServerSettings,
+};
+
+/// The settings that only `rpcnet-app` and `rpcnet-cluster` can know. They find them out after the server is bound.
+///
+/// [`Server::worker_settings`](crate::Server::worker_settings) returns them. The defaults are those of a server without a cluster.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct WorkerSettings {
+    /// The node of the server.
+    pub node: Option<Arc<dyn ServerNode>>,
+    /// The name with which the errors of the server appear in the logs of its clients.
+    pub name: Option<String>,
+    /// The limits of the operator, which replace those of the program. `None` if the process ignores their variable.
+    pub limit_overrides: Option<Vec<LimitOverride>>,
+    /// How the access rules treat a call that arrives without an identity. An app without TLS changes it.
+    pub anonymous_calls: AnonymousCalls,
+    /// Whether clients without an identity count as listed in `allow_on_behalf` and `allow_steps`. Only for development.
+    pub trusts_anonymous_on_behalf: bool,
+    /// Whether clients without an identity may name the HTTP client of a keyed call. Only for development.
+    pub trusts_anonymous_workers: bool,
+    /// The workers that may look for the records of their HTTP clients.
+    pub other_workers: Option<OtherWorkers>,
+}
+
+impl WorkerSettings {
+    /// Passes each setting to the part that uses it. The router must have all its methods.
+    pub(super) fn apply(self, router: &mut Router, settings: &mut ServerSettings) {
+        settings.node = self.node;
+        router.worker = self.name;
+
+        if let Some(entries) = &self.limit_overrides {
+            settings.method_limits.override_limits(router, entries);
+        }
+
+        router.access_rules.anonymous_calls = match self.anonymous_calls {
+            // Without layers, no later check would reject the call.
+            AnonymousCalls::RejectedAfterLayers if !settings.has_outer_layers() => AnonymousCalls::Rejected,
+            treatment => treatment,
+        };
+
+        settings.gateways.trusts_anonymous = self.trusts_anonymous_on_behalf;
+        settings.gateways.trusts_anonymous_workers = self.trusts_anonymous_workers;
+        settings.gateways.workers = self.other_workers.filter(OtherWorkers::can_exist);
+    }
+}
