@@ -1,7 +1,7 @@
 //! The server: accepts connections, passes calls to their handlers and sends the responses.
 //!
-//! A call passes `accept`, `connection`, `dispatcher`, `layers`, `execution` and `routes`, in this order.
-//! `in_process` and `local_calls` pass calls to `local`, which takes the place of the connection.
+//! A call arrives in `listen`, or in `local` if it has no connection. Start to read at [`dispatcher`]: it lists the checks that the
+//! call then passes, each with its file. ARCHITECTURE.md has the floors of this folder.
 
 pub(crate) mod admission;
 pub(crate) mod bind_error;

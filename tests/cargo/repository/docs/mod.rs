@@ -2,6 +2,7 @@
 //!
 //! The tests read the files when they run, so a change of a page needs no new build.
 
+mod architecture;
 mod errors;
 mod guarantees;
 mod imports;

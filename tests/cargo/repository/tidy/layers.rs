@@ -1,4 +1,5 @@
-//! Checks that the top-level modules of each published crate form no cycle, and neither do the files of `dispatch/` and `idempotency/`.
+//! Checks that the top-level modules of each published crate form no cycle, and neither do the files of `dispatch/`, `idempotency/` and
+//! `server/`.
 //!
 //! A module uses another one if it contains a path that leads there through `crate` or `super`: in an import, in code or in a
 //! macro, directly or through a re-export of the crate root. Comments and code under `#[cfg(test)]` do not count.
@@ -53,16 +54,54 @@ fn the_files_of_idempotency_form_no_cycle_and_use_only_lower_floors() {
 
     let floors =
         ["values", "interface", "backends", "request", "handover", "steps", "cache.rs", "store", "mod.rs"];
-    let floor = |file: &str| {
-        let part = file.strip_prefix("rpcnet/src/idempotency/")?.split('/').next()?;
-        Some(floors.iter().position(|floor| *floor == part).unwrap_or_else(|| panic!("{file} has no floor")))
+    assert_no_violations("uses of a higher floor", upward_uses(&graph, "rpcnet/src/idempotency/", &floors));
+}
+
+#[test]
+fn the_files_of_the_server_form_no_cycle_and_use_only_lower_floors() {
+    const FOLDER: &str = "rpcnet/src/server/";
+    let repository = repository_root();
+    let read = |file: &str| fs::read_to_string(repository.join(file)).ok();
+
+    // The files of `admission/` are one unit: a permit holds its admission as a guard holds its lock, and the admission holds the
+    // permits of streams.
+    let mut graph = Crate::read("rpcnet/src/lib.rs", &read).file_graph("server");
+    merge_folder(&mut graph, "rpcnet/src/server/admission/");
+    assert_no_violations("files that use each other", cycles_of(&graph));
+
+    // The table lists the floors from the top.
+    let architecture = read("ARCHITECTURE.md").unwrap();
+    let (_, table) = architecture.split_once("| `rpcnet/src/server` |").unwrap();
+    let rows = table.lines().skip(2).map_while(|line| line.split('|').nth(1));
+    let mut floors = Vec::from_iter(rows.flat_map(|parts| parts.split(['`', ',', ' ', '/'])));
+    floors.retain(|part| !part.is_empty());
+    floors.reverse();
+    floors.push("mod.rs");
+
+    assert!(graph.contains_key("rpcnet/src/server/dispatcher/queue.rs"));
+    assert_no_violations("uses of a higher floor", upward_uses(&graph, FOLDER, &floors));
+}
+
+#[test]
+fn finds_a_cycle_through_a_merged_folder_and_a_use_of_a_higher_floor() {
+    let graph_of = |uses: &[(&str, &str)]| {
+        let mut graph = Graph::new();
+        for (user, used) in uses {
+            graph.entry(user.to_string()).or_default().insert(used.to_string(), String::new());
+        }
+        merge_folder(&mut graph, "src/low/");
+        graph
     };
-    let uses = graph.iter().flat_map(|(user, used)| used.keys().map(move |used| (user, used)));
-    let upwards = uses.filter(|(user, used)| floor(user).is_some() && floor(user) < floor(used));
-    assert_no_violations(
-        "uses of a higher floor",
-        Vec::from_iter(upwards.map(|(user, used)| format!("{user} -> {used}"))),
-    );
+    let downwards =
+        [("src/low/a.rs", "src/low/b.rs"), ("src/low/b.rs", "src/low/a.rs"), ("src/high.rs", "src/low/a.rs")];
+
+    let graph = graph_of(&downwards);
+    assert!(cycles_of(&graph).is_empty());
+    assert!(upward_uses(&graph, "src/", &["low", "high.rs"]).is_empty());
+
+    let graph = graph_of(&[&downwards[..], &[("src/low/b.rs", "src/high.rs")]].concat());
+    assert_eq!(cycles_of(&graph).len(), 1);
+    assert_eq!(upward_uses(&graph, "src/", &["low", "high.rs"]), ["src/low/ -> src/high.rs"]);
 }
 
 #[test]
@@ -297,6 +336,29 @@ impl<'a> Crate<'a> {
     fn cycles(&self) -> Vec<String> {
         cycles_of(&self.graph())
     }
+}
+
+/// Replaces the files of `folder` by the folder.
+fn merge_folder(graph: &mut Graph, folder: &str) {
+    let unit_of = |file: String| if file.starts_with(folder) { folder.to_owned() } else { file };
+
+    for (user, used) in std::mem::take(graph) {
+        let user = unit_of(user);
+        let used = used.into_iter().map(|(file, example)| (unit_of(file), example));
+        graph.entry(user.clone()).or_default().extend(used.filter(|(unit, _)| *unit != user));
+    }
+}
+
+/// Describes each use of a higher floor. `floors` are the entries of `folder`, from the bottom.
+fn upward_uses(graph: &Graph, folder: &str, floors: &[&str]) -> Vec<String> {
+    let floor = |file: &str| {
+        let part = file.strip_prefix(folder)?.split('/').next()?;
+        Some(floors.iter().position(|floor| *floor == part).unwrap_or_else(|| panic!("{file} has no floor")))
+    };
+
+    let uses = graph.iter().flat_map(|(user, used)| used.keys().map(move |used| (user, used)));
+    let upwards = uses.filter(|(user, used)| floor(user).is_some() && floor(user) < floor(used));
+    upwards.map(|(user, used)| format!("{user} -> {used}")).collect()
 }
 
 /// Describes the shortest cycle through each module, with one line per edge.
