@@ -5,14 +5,16 @@
 //! | | step | where |
 //! |---|---|---|
 //! | 1 | the caller that a gateway names is verified | `call/gateways.rs`, before the dispatcher |
-//! | 2 | the access rules deny the call | [`RequestDispatcher::dispatch`] |
-//! | 3 | the layers of `layer` reject it | `layers/` |
-//! | 4 | its version is checked, and it waits for a permit | [`queue`] |
-//! | 5 | the layers of `layer_once` reject it | `layers/` |
+//! | 2 | the access rules can deny the call | [`RequestDispatcher::dispatch`] |
+//! | 3 | the layers of `layer` can reject it. If it has arrived without an identity, the access rules then apply again | `layers/` |
+//! | 4 | its version is checked, and it waits for a permit, unless it is a keyed retry with a record | [`queue`] |
+//! | 5 | the layers of `layer_once` can reject it | `layers/` |
 //! | 6 | a keyed retry gets its recorded response, and any other call runs | [`runner`] |
 //!
 //! A client that a layer rejects therefore learns nothing about the methods, takes no place in the queue, and cannot get the
 //! response of another client.
+//!
+//! This is the path of an ordinary call. Calls with another [`Purpose`] only exchange facts about keyed requests, and leave it early.
 
 mod purpose;
 mod queue;
@@ -142,7 +144,8 @@ impl RequestDispatcher {
         })
     }
 
-    /// Finds the method of a call, and checks the access rules. Returns the future that runs the call, or the status that ends it.
+    /// Finds the method of a call, and checks the access rules. Returns the future that runs the call, or the status that ends it:
+    /// a rejection, or the reply to a query or a report.
     ///
     /// Only the future runs code of the user, so it needs its own task. Dropping it cancels the call.
     pub(super) fn dispatch(

@@ -13,7 +13,7 @@ use crate::{
     descriptor::Idempotency,
     server::{
         admission::{Admission, RunPermit},
-        keyed::{self, KeyedCalls},
+        keyed::{self, KeyedCalls, WaitEnd},
         routing::{
             handler::{HandlerFuture, ReceivedRequest},
             route::Route,
@@ -66,6 +66,7 @@ impl CallQueue {
         if let Some(&method) = route.admission_index.get() {
             request.permits.server = self.admission.try_admit(method, &request.context);
 
+            // A handler that never awaits yields once despite its permit, so that admission sees the calls behind it.
             if request.permits.server.as_ref().is_none_or(RunPermit::computes) {
                 return Ok(Box::pin(Arc::clone(self).wait_and_start(Arc::clone(route), method, request)));
             }
@@ -88,7 +89,11 @@ impl CallQueue {
         } else if route.idempotency == Idempotency::Keyed {
             let wait =
                 Box::pin(keyed::wait_for_permit(&self.keyed, &route, method, &context, &request.payload));
-            (request.permits.server, request.permits.refusal) = wait.await?;
+            match wait.await? {
+                WaitEnd::Admitted(permit) => request.permits.server = Some(permit),
+                WaitEnd::NeedsNoPermit => {}
+                WaitEnd::Refused(status) => request.permits.refusal = Some(status),
+            }
         } else {
             let wait = Box::pin(self.admission.admit(method, &context, context.head().queue.wait));
             request.permits.server = Some(wait.await?);

@@ -70,7 +70,7 @@ impl KeyedCalls {
 
     /// Looks up the record of a request, and claims its id if it has none.
     #[inline]
-    pub(super) fn look_up(
+    pub(super) fn find_or_claim(
         &self,
         route: &Route,
         key: RequestKey<'_>,
@@ -133,8 +133,8 @@ impl KeyedCalls {
         read.await != Ok(Some(RecordState::Missing))
     }
 
-    /// Counts this server as missed if its node was absent. The calls that have waited in its connections or in its queue
-    /// meanwhile would otherwise run before the report of any client.
+    /// If the node was paused or cut off, clients may have run request ids at other servers without a query to this one. The calls
+    /// that have waited here meanwhile would run before any client reports that, so the server acts as if it had that report.
     pub(super) fn check_absence(&self) {
         if let Some(node) = &self.node
             && !self.cache.records.is_shared()

@@ -23,5 +23,5 @@ mod wait;
 pub(super) use self::{
     calls::KeyedCalls,
     start::{check_request_id, start},
-    wait::wait_for_permit,
+    wait::{WaitEnd, wait_for_permit},
 };

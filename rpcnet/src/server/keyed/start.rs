@@ -56,7 +56,7 @@ pub(crate) fn start(
     let alias = alias_of(calls, key, &request.context);
     let steps = route.rerun_on_unknown.then(|| Steps::new(key, &route.name, &calls.cache.local_journals));
 
-    let response: HandlerFuture = match calls.look_up(route, key, &request) {
+    let response: HandlerFuture = match calls.find_or_claim(route, key, &request) {
         // The request is new.
         KeyedCallAction::Run(lease) => detached.start(route, request, |request| {
             execute(Arc::clone(route), request, Arc::clone(&calls.admission), lease, alias, steps)

@@ -10,14 +10,23 @@ use crate::{
     server::{admission::RunPermit, routing::route::Route},
 };
 
-/// Waits until a keyed call may run, unless it has a record. Returns its permit, or the refusal for which it must not run.
+/// The state in which a keyed call leaves the queue, and goes on to its record.
+pub(crate) enum WaitEnd {
+    Admitted(RunPermit),
+    /// The call is not expected to run: its request has a record or a note, or the server only replays responses.
+    NeedsNoPermit,
+    /// Admission has rejected the call, but its request may have run before. The record decides which result it gets.
+    Refused(Status),
+}
+
+/// Waits until a keyed call may run, unless it has a record. Returns an error if it is rejected, and no record can change that.
 pub(crate) async fn wait_for_permit(
     calls: &KeyedCalls,
     route: &Route,
     method: usize,
     context: &Context,
     message: &Bytes,
-) -> Result<(Option<RunPermit>, Option<Status>), Status> {
+) -> Result<WaitEnd, Status> {
     let name = calls.identify(route, context)?;
     let key = name.key();
     let wait = context.head().queue.wait;
@@ -31,7 +40,7 @@ pub(crate) async fn wait_for_permit(
     // A call that does not wait here finds a shared record at the next server.
     let reads_store = !calls.cache.records.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
     if context.is_replay_only() || has_answer(reads_store).await {
-        return Ok((None, None));
+        return Ok(WaitEnd::NeedsNoPermit);
     }
 
     // A repeat can overtake this call. Its record must be found before it expires.
@@ -46,16 +55,23 @@ pub(crate) async fn wait_for_permit(
     let status = tokio::select! {
         biased;
         admitted = calls.admission.admit(method, context, wait) => match admitted {
-            Ok(permit) => return Ok((Some(permit), None)),
+            Ok(permit) => return Ok(WaitEnd::Admitted(permit)),
             Err(status) => status,
         },
-        () = answered => return Ok((None, None)),
+        () = answered => return Ok(WaitEnd::NeedsNoPermit),
     };
 
-    // The claim also rejects a retry that is older than the records.
+    // After `FULL`, the client tries another worker. Each other rejection reaches the caller.
     let is_final = status.reason() != FULL;
-    if is_final && context.retry().is_some() || has_answer(is_final && !reads_store).await {
-        return Ok((None, Some(status)));
+
+    // A retry can be older than the records. Its claim then reports that the outcome is not known.
+    if is_final && context.retry().is_some() {
+        return Ok(WaitEnd::Refused(status));
+    }
+
+    // The record can have appeared during the wait, or be in the store that was not read before it.
+    if has_answer(is_final && !reads_store).await {
+        return Ok(WaitEnd::Refused(status));
     }
     Err(status)
 }

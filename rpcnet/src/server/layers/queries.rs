@@ -38,7 +38,7 @@ pub(super) async fn call(stack: Arc<LayerStack>, mut request: ServerRequest) -> 
         context.set_identity(identity);
     }
     if context.connection_identity().is_none() {
-        route.check_access_after_layers(context.identity()).map_err(|_| rejection)?;
+        route.authorize_after_layers(context.identity()).map_err(|_| rejection)?;
     }
     reply_to_rejected_query(&stack.keyed, &route, &context)?.await
 }

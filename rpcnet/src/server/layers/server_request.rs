@@ -245,7 +245,7 @@ impl ServerRequest {
         }
 
         if context.connection_identity().is_none() {
-            self.route.check_access_after_layers(context.identity())?;
+            self.route.authorize_after_layers(context.identity())?;
         }
         Ok(())
     }

@@ -98,14 +98,14 @@ impl Route {
         self.check_access(caller).inspect_err(|_| self.record_denied_call(caller))
     }
 
-    /// Returns an error if an access rule forbids a call that has arrived with the identity `caller`.
+    /// Like [`authorize`](Self::authorize), but neither counts nor logs. A call without an identity can still get one from a layer.
     pub(crate) fn check_access(&self, caller: Option<&Identity>) -> Result<(), Status> {
         self.check_rules(caller, &[AnonymousCalls::RejectedAfterLayers, AnonymousCalls::Accepted])
     }
 
-    /// Returns an error if an access rule forbids a call that has arrived without an identity, and has passed the layers.
+    /// Like [`authorize`](Self::authorize), for a call that has arrived without an identity and has passed the layers.
     #[cfg(feature = "tower")]
-    pub(crate) fn check_access_after_layers(&self, caller: Option<&Identity>) -> Result<(), Status> {
+    pub(crate) fn authorize_after_layers(&self, caller: Option<&Identity>) -> Result<(), Status> {
         self.check_rules(caller, &[AnonymousCalls::Accepted]).inspect_err(|_| self.record_denied_call(caller))
     }
 
