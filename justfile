@@ -1,7 +1,7 @@
 # The recipes that run tests share their build with `just verify quick`.
 incremental := "CARGO_INCREMENTAL=1"
 
-# Runs the gate, or some stages, for example `just verify lints book`. Changes no files.
+# Runs the gate, or some stages: `just verify lints book`, or `just verify changed` for those that a change needs. Changes no files.
 verify *stages:
     bash .ci/run {{stages}}
 

@@ -96,3 +96,21 @@ fn the_table_for_contributors_has_exactly_the_stages_outside_of_the_gate() {
 
     assert_eq!(BTreeSet::from_iter(cells.flat_map(|cell| cell.split('`').skip(1).step_by(2))), stages);
 }
+
+#[test]
+fn the_paths_in_the_table_for_contributors_exist() {
+    let guide = read_file("CONTRIBUTING.md");
+    let rows = guide.lines().skip_while(|line| !line.starts_with("| after a change of"));
+    let cells = rows.take_while(|line| !line.is_empty()).filter_map(|row| row.split('|').nth(1));
+    let entries = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+
+    let mut paths = Vec::new();
+    for entry in entries.filter(|entry| *entry != "#[cfg]") {
+        let entry = entry.trim_start_matches("**/");
+        let (folder, names) = entry.split_once('{').unwrap_or((entry, ""));
+        paths.extend(names.trim_end_matches('}').split(',').map(|name| format!("{folder}{name}")));
+    }
+
+    paths.retain(|path| !repository_root().join(path).exists());
+    assert_no_violations("paths that `.ci/run changed` cannot match", paths);
+}
