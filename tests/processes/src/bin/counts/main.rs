@@ -1,7 +1,8 @@
 //! Counts the work per call of clients and servers with valgrind, and compares it with `values.txt`: `.ci/run counts`.
 //!
-//! Unlike a time, a count does not depend on the load of the machine, so it shows a change of a few percent. The exit status is 1 if a
-//! count has risen by more than 5 %. With the variable `BLESS`, the program writes the new values instead.
+//! Unlike a time, a count does not depend on the load of the machine, so it shows a change of a few percent. The exit status is 1 if the
+//! allocations or system calls have risen by more than 5 %, or the instructions by more than 10 %. The copied bytes are only printed.
+//! With the variable `BLESS`, the program writes the new values instead.
 
 mod table;
 mod valgrind;

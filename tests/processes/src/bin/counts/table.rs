@@ -4,12 +4,22 @@ use std::{fmt, str::FromStr};
 
 use crate::BoxError;
 
-const COLUMNS: [&str; 4] = ["instructions", "system_calls", "allocations", "copied_bytes"];
-
-const RISE_MAX: f64 = 1.05;
+/// Inlining alone changes the instructions by several percent, and the copied bytes by more than a tenth.
+const COLUMNS: [Column; 4] = [
+    Column { name: "instructions", rise_max: Some(0.10) },
+    Column { name: "system_calls", rise_max: Some(0.05) },
+    Column { name: "allocations", rise_max: Some(0.05) },
+    Column { name: "copied_bytes", rise_max: None },
+];
 
 /// The unit of the last printed digit.
 const ROUNDING: f64 = 0.001;
+
+struct Column {
+    name: &'static str,
+    /// The largest rise that passes, as a share of the committed value. `None` if the count is only printed.
+    rise_max: Option<f64>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Table {
@@ -24,7 +34,7 @@ pub(crate) struct Row {
 }
 
 impl Table {
-    /// Describes each count that exceeds its committed value, or has none.
+    /// Describes each count that has risen by more than its column permits, and each row without committed counts.
     pub(crate) fn rises_over(&self, committed: &Self) -> Vec<String> {
         let mut rises = Vec::new();
         for Row { name, counts } in &self.rows {
@@ -34,8 +44,10 @@ impl Table {
             };
 
             for ((column, now), before) in COLUMNS.iter().zip(counts).zip(earlier.counts) {
-                if *now > before * RISE_MAX + ROUNDING {
-                    rises.push(format!("{name}: {column} have risen from {before} to {now:.3}"));
+                let Some(rise_max) = column.rise_max else { continue };
+
+                if *now > before * (1.0 + rise_max) + ROUNDING {
+                    rises.push(format!("{name}: {} have risen from {before} to {now:.3}", column.name));
                 }
             }
         }
@@ -45,7 +57,7 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:16}{}", "per_call", COLUMNS.map(|column| format!("{column:>14}")).concat())?;
+        writeln!(f, "{:16}{}", "per_call", COLUMNS.map(|column| format!("{:>14}", column.name)).concat())?;
 
         for Row { name, counts } in &self.rows {
             let [instructions, system_calls, allocations, bytes] = counts;
@@ -75,15 +87,41 @@ impl FromStr for Table {
 mod tests {
     use super::Table;
 
-    #[test]
-    fn only_a_rise_of_more_than_five_percent_or_a_new_row_fails() {
-        let table = |rows: &str| format!("header\n{rows}").parse::<Table>().unwrap();
+    fn rises(row: &str) -> Vec<String> {
+        let table = |row: &str| format!("header\n{row}").parse::<Table>().unwrap();
         let committed = table("small/client 1000 1 4 100").to_string().parse().unwrap();
 
-        assert!(table("small/client 1049 1.04 2 100").rises_over(&committed).is_empty());
+        table(row).rises_over(&committed)
+    }
+
+    #[test]
+    fn instructions_fail_only_beyond_a_tenth() {
+        assert!(rises("small/client 1100 1 4 100").is_empty());
         assert_eq!(
-            table("small/client 1000 1 5 100\nsmall/server 1 1 1 1").rises_over(&committed),
-            ["small/client: allocations have risen from 4 to 5.000", "small/server has no committed counts"]
+            rises("small/client 1101 1 4 100"),
+            ["small/client: instructions have risen from 1000 to 1101.000"]
         );
+    }
+
+    #[test]
+    fn system_calls_and_allocations_fail_beyond_five_percent() {
+        assert!(rises("small/client 1000 1.04 2 100").is_empty());
+        assert_eq!(
+            rises("small/client 1000 1.06 4.3 100"),
+            [
+                "small/client: system_calls have risen from 1 to 1.060",
+                "small/client: allocations have risen from 4 to 4.300"
+            ]
+        );
+    }
+
+    #[test]
+    fn copied_bytes_never_fail() {
+        assert!(rises("small/client 1000 1 4 900").is_empty());
+    }
+
+    #[test]
+    fn a_new_row_fails() {
+        assert_eq!(rises("small/server 1 1 1 1"), ["small/server has no committed counts"]);
     }
 }
