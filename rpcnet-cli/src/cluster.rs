@@ -6,6 +6,7 @@ use clap::{Arg, ArgMatches, arg};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
     Address, CallError, CallInvoker, CallOptions, Channel, Codec, ConnectError, Executed, Reason, Status,
+    workspace::{NotLoopback, Sentence},
 };
 use rpcnet_cluster::{
     WorkerRegistry,
@@ -102,6 +103,16 @@ pub(crate) fn is_denied(error: &CallError) -> bool {
 
 pub(crate) fn is_unknown_method(error: &CallError) -> bool {
     error.reason() == Some(Reason::UnknownMethod)
+}
+
+/// Returns the methods that the error for an unknown method lists, if it has a list.
+pub(crate) fn callable_methods(error: &CallError) -> Option<Vec<&str>> {
+    Sentence::callable_methods(error.status()?)
+}
+
+/// Returns whether the error for an unknown method comes from the gossip port of an earlier release.
+fn lists_gossip_method(error: &CallError) -> bool {
+    callable_methods(error).is_some_and(|names| names.last() == Some(&"rpcnet.cluster"))
 }
 
 /// The members as one node sees them, sorted by name.
@@ -413,11 +424,7 @@ async fn open(seed: &Address, connector: &Connector) -> Result<OpenSeed, String>
             }
             return Ok((channel, Ok(view)));
         }
-        // The error lists the methods of the port.
-        Err(error)
-            if is_unknown_method(&error)
-                && (is_encrypted_gossip || error.to_string().ends_with("rpcnet.cluster")) =>
-        {
+        Err(error) if is_unknown_method(&error) && (is_encrypted_gossip || lists_gossip_method(&error)) => {
             return Err(format!(
                 "the node at {seed} runs an earlier release of RpcNet, which shows its members only to other members\n\
                  Use the address of an upgraded node. `call`, `describe` and `bench` also work with the RPC address of an old worker."
@@ -465,7 +472,7 @@ async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result
         {
             format!("{error}\nWithout a gossip key, the address must be the RPC port of a worker with TLS.")
         }
-        (None, ConnectError::Dial { .. }) if error.to_string().contains("allow_plaintext") => {
+        (None, ConnectError::Dial { cause, .. }) if NotLoopback::is_cause_of(cause) => {
             format!(
                 "{seed} is on another host: pass --security FILE, or --plaintext for a cluster without encryption"
             )

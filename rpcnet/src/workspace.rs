@@ -97,7 +97,8 @@ pub use crate::base::{open_files, reserve};
 pub use crate::base::text;
 
 // Sockets. `rpcnet-cluster` binds its gossip socket for both IPv4 and IPv6, as the transports do.
-pub use crate::transport::dual_stack::bind_udp;
+// `rpcnet-cli` recognizes an address that needs TLS.
+pub use crate::transport::{dual_stack::bind_udp, tcp::NotLoopback};
 
 /// Returns the text of an address that is neither an IP address nor a Unix domain socket. `rpcnet-cluster`
 /// splits a list of registry addresses with it.

@@ -285,12 +285,8 @@ async fn ask_client(client: &Member, worker: Uuid, connector: &Connector) -> Res
 
 /// Returns whether the error for an unknown method lists only methods of RpcNet itself.
 fn lists_no_method(error: &CallError) -> bool {
-    let is_own =
-        |name: &str| name == "no methods" || name.starts_with("rpcnet/") || name.starts_with("RegistryFeed/");
-    error
-        .to_string()
-        .split_once("this client can call ")
-        .is_some_and(|(_, names)| names.split(", ").all(is_own))
+    let is_own = |name: &str| name.starts_with("rpcnet/") || name.starts_with("RegistryFeed/");
+    cluster::callable_methods(error).is_some_and(|names| names.into_iter().all(is_own))
 }
 
 /// Tries other protocols at the address of the worker. It sends no credentials.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::transport::Transport;
+use rpcnet::workspace::Sentence;
 use rpcnet::{
     AppError, CallError, CallOptions, Channel, CloseReason, ConnectError, Context, Limits, Reason, Server,
     ServerBuilder,
@@ -142,9 +143,14 @@ fn connect_failure(error: &ConnectError) -> StreamFailure {
 fn call_failure(error: &CallError) -> StreamFailure {
     if let CallError::App(error) = error {
         // The response contains only the text of the error, which is therefore a part of the protocol.
-        let causes = [MessageError::OtherCluster, MessageError::UnsupportedVersion];
-        let cause = causes.into_iter().find(|cause| cause.to_string() == error.message());
-        return cause.map_or(StreamFailure::Unreachable, |cause| StreamFailure::Undecodable(cause.into()));
+        let cause = if Sentence::GossipOfOtherCluster.is_all_of(error.message()) {
+            MessageError::OtherCluster
+        } else if Sentence::GossipOfOtherVersion.is_all_of(error.message()) {
+            MessageError::UnsupportedVersion
+        } else {
+            return StreamFailure::Unreachable;
+        };
+        return StreamFailure::Undecodable(cause.into());
     }
 
     match error.reason() {
@@ -173,7 +179,14 @@ fn limits() -> Limits {
 
 #[cfg(test)]
 mod tests {
+    use super::{MessageError, Sentence};
     use crate::test_support::fixture::Fixture;
+
+    #[test]
+    fn the_errors_that_other_nodes_recognize_are_their_sentences() {
+        assert!(Sentence::GossipOfOtherCluster.is_all_of(&MessageError::OtherCluster.to_string()));
+        assert!(Sentence::GossipOfOtherVersion.is_all_of(&MessageError::UnsupportedVersion.to_string()));
+    }
 
     #[test]
     fn the_name_of_the_gossip_method_is_fixed() {

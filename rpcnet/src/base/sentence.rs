@@ -1,4 +1,4 @@
-//! The adapter for errors that earlier releases distinguish only by their text. No other code decides by the text of a status.
+//! The adapter for errors that earlier releases distinguish only by their text. No other code decides by the text of an error.
 //!
 //! Those releases both send and read these sentences, so none may change. Give a new error a [`Reason`](super::Reason) instead.
 
@@ -26,6 +26,26 @@ pub enum Sentence {
     /// A rejected call has a request id that may have run before. Its reason and its `Executed::No` must stay, because the clients of
     /// all releases select the next worker by them.
     EarlierAttempt,
+    /// Starts the list of methods at the end of the error for an unknown method.
+    CallableMethods,
+    /// Replaces that list if it is empty.
+    NoMethods,
+    /// A gossip request belongs to another cluster. This is the whole message.
+    GossipOfOtherCluster,
+    /// A gossip request has no version that the node supports. This is the whole message.
+    GossipOfOtherVersion,
+    /// The peer has rejected the protocol of RpcNet in the TLS handshake.
+    AlpnRejected,
+    /// The peer has named no protocol in the TLS handshake.
+    AlpnMissing,
+    /// The certificate of a server has an identity that the client does not accept.
+    WrongServerIdentity,
+    /// The peer has closed the connection during the TLS handshake. The text is that of `tokio-rustls`.
+    TlsHandshakeClosed,
+    /// The peer has sent bytes that are not TLS.
+    NotTls,
+    /// A TLS handshake has failed because of a certificate. Many errors of RpcNet and of `rustls` contain this word.
+    Certificate,
 }
 
 impl Sentence {
@@ -39,12 +59,45 @@ impl Sentence {
             Self::NotThisProtocol => "does not speak the RpcNet protocol",
             Self::RecordsFull => "request records",
             Self::EarlierAttempt => "an earlier attempt with this request id may have run",
+            Self::CallableMethods => "this client can call",
+            Self::NoMethods => "no methods",
+            Self::GossipOfOtherCluster => "message belongs to a cluster with another name",
+            Self::GossipOfOtherVersion => "sender has no protocol version in common with this node",
+            Self::AlpnRejected => "does not support the RpcNet protocol",
+            Self::AlpnMissing => "(ALPN)",
+            Self::WrongServerIdentity => "accepts only servers with the identity",
+            Self::TlsHandshakeClosed => "tls handshake eof",
+            Self::NotTls => "does not speak TLS",
+            Self::Certificate => "certificate",
         }
     }
 
     /// Returns whether the message of `status` contains this sentence.
     pub fn is_in(self, status: &Status) -> bool {
-        status.message().contains(self.text())
+        self.is_in_text(status.message())
+    }
+
+    /// Returns whether an error that a report has carried as text contains this sentence.
+    pub fn is_in_text(self, error: &str) -> bool {
+        error.contains(self.text())
+    }
+
+    /// Returns whether this sentence is the whole message of an error.
+    pub fn is_all_of(self, message: &str) -> bool {
+        message == self.text()
+    }
+
+    /// Returns the sorted names that the error for an unknown method lists. The last item of a shortened list ends with `and 3 more`.
+    ///
+    /// Returns `None` if the error has no list, for example because the server has layers.
+    pub fn callable_methods(status: &Status) -> Option<Vec<&str>> {
+        let (_, list) = status.message().split_once(Self::CallableMethods.text())?;
+        let list = list.strip_prefix(' ')?;
+
+        if Self::NoMethods.is_all_of(list) {
+            return Some(Vec::new());
+        }
+        Some(list.split(", ").collect())
     }
 }
 
@@ -56,7 +109,21 @@ impl fmt::Display for Sentence {
 
 #[cfg(test)]
 mod tests {
-    use super::Sentence::*;
+    use super::{Sentence, Sentence::*};
+    use crate::base::{Executed, Reason, Status};
+
+    #[test]
+    fn reads_the_callable_methods_that_releases_list() {
+        for (hint, expected) in [
+            ("this client can call Orders/list, rpcnet/status", Some(vec!["Orders/list", "rpcnet/status"])),
+            ("this client can call no methods", Some(vec![])),
+            ("check the name, and that the server serves this trait", None),
+        ] {
+            let message = format!("the server has no method with id 1f; {hint}");
+            let status = Status::new(Reason::UnknownMethod, Executed::No, message);
+            assert_eq!(Sentence::callable_methods(&status), expected);
+        }
+    }
 
     #[test]
     fn the_sentences_are_fixed() {
@@ -69,6 +136,16 @@ mod tests {
             NotThisProtocol,
             RecordsFull,
             EarlierAttempt,
+            CallableMethods,
+            NoMethods,
+            GossipOfOtherCluster,
+            GossipOfOtherVersion,
+            AlpnRejected,
+            AlpnMissing,
+            WrongServerIdentity,
+            TlsHandshakeClosed,
+            NotTls,
+            Certificate,
         ];
         let lines = all.map(|sentence| format!("{sentence:?}: {sentence}\n"));
         assert_eq!(lines.concat(), include_str!("../../fixtures/sentences.txt"));

@@ -45,11 +45,22 @@ impl Tcp {
         if self.allow_non_loopback || addr.ip().is_loopback() {
             return check_interface(addr);
         }
-        let message = format!(
-            "{addr} is not on the loopback interface, and plain TCP is neither encrypted nor authenticated; \
-             use TLS (`transport::tls`), or call `allow_plaintext()` if the network is trusted"
-        );
-        Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, NotLoopback(addr)))
+    }
+}
+
+/// The cause of the error with which [`Tcp::loopback`] rejects an address.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} is not on the loopback interface, and plain TCP is neither encrypted nor authenticated; \
+     use TLS (`transport::tls`), or call `allow_plaintext()` if the network is trusted"
+)]
+pub struct NotLoopback(SocketAddr);
+
+impl NotLoopback {
+    /// Returns whether `error` is such a rejection.
+    pub fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
 }
 
@@ -234,5 +245,14 @@ mod tests {
         assert!(addr.ip().is_loopback());
         let error = listen_on_any(vec![addr, addrs[1]], open_listener).expect_err("the port is in use");
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse, "a second server must not use another address");
+    }
+
+    #[tokio::test]
+    async fn the_rejection_of_an_address_differs_from_a_denial_by_the_system() {
+        let rejection =
+            Tcp::loopback().listen(&"0.0.0.0:0".into()).await.err().expect("the address is rejected");
+
+        assert!(NotLoopback::is_cause_of(&rejection), "{rejection}");
+        assert!(!NotLoopback::is_cause_of(&rejection.kind().into()));
     }
 }

@@ -1,5 +1,7 @@
 //! Explains why a worker accepts no connections.
 
+use rpcnet::workspace::Sentence;
+
 use super::{Evidence, PortKind, Probe, Problem, group_clients};
 
 const ADVERTISE_FIX: &str = "advertise the address of its RPC server: `.advertise(server.local_addr())`";
@@ -26,10 +28,10 @@ pub(super) fn problem(evidence: &Evidence) -> Option<Problem> {
     Some(Problem { text: format!("{} (seen by {clients})", problem.text), ..problem })
 }
 
-/// Recognizes errors by their text, because those of other processes arrive as text. The tests of `rpcnet why` produce each of
+/// Recognizes errors by a [`Sentence`], because those of other processes arrive as text. The tests of `rpcnet why` produce each of
 /// them with a real server.
 fn explain(error: &str, port: Option<PortKind>) -> Problem {
-    let has = |text| error.contains(text);
+    let has = |sentence: Sentence| sentence.is_in_text(error);
     let with_error = |kind, text: &str, fix: &str| Problem::error(kind, format!("{text}: {error}"), fix);
 
     match port {
@@ -41,28 +43,28 @@ fn explain(error: &str, port: Option<PortKind>) -> Problem {
         Some(PortKind::Http) => {
             Problem::error("http_port", "advertises an HTTP port as its RPC address", ADVERTISE_FIX)
         }
-        None if has("does not support the RpcNet protocol") || has("(ALPN)") => with_error(
+        None if has(Sentence::AlpnRejected) || has(Sentence::AlpnMissing) => with_error(
             "http_port",
             "advertises a port with another protocol, such as its HTTPS port",
             ADVERTISE_FIX,
         ),
-        None if has("accepts only servers with the identity") => with_error(
+        None if has(Sentence::WrongServerIdentity) => with_error(
             "wrong_certificate",
             "has a certificate that clients do not accept for a server, such as that of a client",
             "give it a worker's certificate (`rpcnet secrets issue FOLDER --worker NAME`), or add its identity to `servers` in the security files",
         ),
         // A server without TLS closes the connection, and an HTTP server responds with an error.
-        None if has("tls handshake eof") || has("does not speak TLS") => with_error(
+        None if has(Sentence::TlsHandshakeClosed) || has(Sentence::NotTls) => with_error(
             "not_tls",
             "does not complete the TLS handshake, so its port probably has no TLS",
             &format!("{TRANSPORT_FIX}. If this is its HTTP port, {ADVERTISE_FIX}"),
         ),
-        None if has("does not speak the RpcNet protocol") => with_error(
+        None if has(Sentence::NotThisProtocol) => with_error(
             "other_protocol",
             "advertises a port with TLS or another protocol",
             &format!("give it and its clients the same security settings, and {ADVERTISE_FIX}"),
         ),
-        None if has("certificate") => with_error(
+        None if has(Sentence::Certificate) => with_error(
             "certificate",
             "fails the TLS handshake",
             "give it and its clients valid certificates of the same authority",

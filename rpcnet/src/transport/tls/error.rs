@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{super::Address, pem::PemOrigin};
-use crate::base::text::redact_path;
+use crate::base::{Sentence, text::redact_path};
 
 /// The reason why certificates could not be loaded or created.
 ///
@@ -183,11 +183,11 @@ pub(in crate::transport) fn describe(error: &rustls::Error) -> (io::ErrorKind, S
             Alert::AccessDenied | Alert::BadCertificate | Alert::CertificateUnknown => {
                 format!("the peer rejected the local certificate ({alert:?})")
             }
-            Alert::NoApplicationProtocol => "the server does not support the RpcNet protocol".into(),
+            Alert::NoApplicationProtocol => format!("the server {}", Sentence::AlpnRejected),
             other => format!("the peer rejected the connection ({other:?})"),
         },
         Tls::InvalidMessage(_) => return (io::ErrorKind::InvalidData, "the peer does not speak TLS".into()),
-        Tls::NoApplicationProtocol => "the client does not support the RpcNet protocol".into(),
+        Tls::NoApplicationProtocol => format!("the client {}", Sentence::AlpnRejected),
         Tls::PeerIncompatible(why) => format!("the peer does not support the required TLS 1.3 features ({why:?})"),
         other => return (io::ErrorKind::InvalidData, other.to_string()),
     };
