@@ -32,10 +32,7 @@ pub fn run_on_all_cores<T: Sync, R: Send>(cases: &[T], run: impl Fn(&T) -> R + S
     let pending = Mutex::new(cases.iter().enumerate());
     let take_next = || pending.lock().next();
 
-    let run_case = |(index, case)| {
-        let result = thread::scope(|scope| scope.spawn(|| run(case)).join());
-        (index, result.unwrap_or_else(|panic| resume_unwind(panic)))
-    };
+    let run_case = |(index, case)| (index, run_on_own_thread(|| run(case)));
 
     let results = Mutex::new(Vec::new());
     thread::scope(|scope| {
@@ -49,4 +46,10 @@ pub fn run_on_all_cores<T: Sync, R: Send>(cases: &[T], run: impl Fn(&T) -> R + S
     let mut results = results.into_inner();
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Returns the result of `run` on a new thread, whose thread-local state does not depend on earlier runs.
+pub fn run_on_own_thread<R: Send>(run: impl FnOnce() -> R + Send) -> R {
+    let result = thread::scope(|scope| scope.spawn(run).join());
+    result.unwrap_or_else(|panic| resume_unwind(panic))
 }

@@ -11,7 +11,7 @@ pub(crate) struct Args {
     /// Run only this scenario
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
-    /// The seed of the load and the faults
+    /// The seed of the load and the faults. `load` runs five seeds from this one on
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
     /// Run `no-harm` or its part `orders` or `carts` with the seeds from A to below B, instead of 100 seeds from --seed on

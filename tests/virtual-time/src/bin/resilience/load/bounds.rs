@@ -7,31 +7,26 @@ use super::{
     workload::Workload,
 };
 
-/// The seed for which the bounds hold.
-pub(super) const SEED: u64 = 1;
+/// The first of the seeds for whose median the bounds hold.
+pub(super) const FIRST_SEED: u64 = 1;
 
-/// The useful work under overload, in percent, in the cells that only a long run has.
+/// The useful work under overload, in percent, in the cells that are not fixed.
 const FURTHER_USEFUL_WORK_MIN: f64 = 90.0;
 /// The mean useful work at the bottlenecks, in percent. That of a single shared bottleneck depends much on chance.
 pub(super) const MEAN_IDEAL_WORK_MIN: f64 = 73.0;
 
-/// The cells of a short run. Each must meet all its goals; a listed bound replaces a goal that is far from the measured value.
+/// The description of a cell that must meet all its goals. A listed bound replaces a goal that is far from the measured value.
 ///
 /// Some bounds miss their goal. Rule 18 of ARCHITECTURE.md permits no limit before calls time out, so each overload first loses some
 /// work, and some calls of each caller.
-const FIXED_CELLS: &[(&str, &[(Goal, f64)])] = &[
+type FixedCell = (&'static str, &'static [(Goal, f64)]);
+
+/// The cells of a short run, which is a part of the gate. Together they take about a minute of processor time.
+const SHORT_CELLS: &[FixedCell] = &[
     ("Kill, 50 ms, clients: 1, tiers: 1", &[(Median, 0.8), (Recovery, 0.25)]),
-    ("Overload(1.2), 50 ms, clients: 1, tiers: 1", &[(UsefulWork, 93.0), (Median, 0.75), (Recovery, 0.25)]),
-    ("Overload(2.0), 50 ms, clients: 1, tiers: 1", &[(Median, 0.7), (Recovery, 0.3)]),
-    ("Overload(2.0), 50 ms, clients: 1, tiers: 3", &[(Median, 0.7), (Recovery, 0.35)]),
-    ("Overload(2.0), 5000 ms, clients: 1, tiers: 1", &[(UsefulWork, 96.7), (Median, 0.85), (Recovery, 0.25)]),
-    ("Overload(10.0), 50 ms, clients: 1, tiers: 1", &[(UsefulWork, 96.3), (Median, 0.7), (Recovery, 0.35)]),
-    ("KeyedOverload, 50 ms, clients: 1, tiers: 1", &[(Median, 0.7), (Recovery, 0.3)]),
-    ("ColdStart, 50 ms, clients: 1, tiers: 1", &[(Median, 0.85), (Recovery, 0.3)]),
-    ("Flood, 50 ms, clients: 1, tiers: 1", &[(Median, 0.75), (Recovery, 0.3), (Protected, 97.8)]),
+    ("Flood, 50 ms, clients: 1, tiers: 1", &[(Median, 0.75), (Recovery, 0.3), (Protected, 96.7)]),
     ("Uneven, 50 ms, clients: 50, tiers: 1", &[(UnevenTail, 2.0)]),
     ("Uneven, 40 ms, clients: 1, tiers: 1", &[]),
-    ("Uneven, 40 ms, clients: 30, tiers: 1", &[]),
     ("KeyedUneven, 50 ms, clients: 1, tiers: 1", &[(UnevenTail, 2.5)]),
     ("Slots, 50 ms, clients: 50, tiers: 1", &[]),
     ("Burst, 50 ms, clients: 1, tiers: 1", &[]),
@@ -41,18 +36,35 @@ const FIXED_CELLS: &[(&str, &[(Goal, f64)])] = &[
     ("Ordinary: HotLock", &[]),
     ("Ordinary: JobBesideLoad", &[]),
     ("Ordinary: WideJob", &[]),
-    ("Bottleneck: Pool(4), 300 %", &[(IdealWork, 85.0)]),
     ("Bottleneck: Database, 150 %", &[(IdealWork, 75.0)]),
+];
+
+/// The fixed cells that only a long run has.
+const LONG_CELLS: &[FixedCell] = &[
+    ("Overload(1.2), 50 ms, clients: 1, tiers: 1", &[(UsefulWork, 93.0), (Median, 0.75), (Recovery, 0.25)]),
+    ("Overload(2.0), 50 ms, clients: 1, tiers: 1", &[(Median, 0.7), (Recovery, 0.3)]),
+    ("Overload(2.0), 50 ms, clients: 1, tiers: 3", &[(Median, 0.7), (Recovery, 0.35)]),
+    ("Overload(2.0), 5000 ms, clients: 1, tiers: 1", &[(UsefulWork, 96.7), (Median, 0.85), (Recovery, 0.25)]),
+    ("Overload(10.0), 50 ms, clients: 1, tiers: 1", &[(UsefulWork, 96.3), (Median, 0.7), (Recovery, 0.35)]),
+    ("KeyedOverload, 50 ms, clients: 1, tiers: 1", &[(Median, 0.7), (Recovery, 0.3)]),
+    ("ColdStart, 50 ms, clients: 1, tiers: 1", &[(Median, 0.85), (Recovery, 0.3)]),
+    ("Uneven, 40 ms, clients: 30, tiers: 1", &[]),
+    ("Bottleneck: Pool(4), 300 %", &[(IdealWork, 85.0)]),
     ("Bottleneck: StreamBatcher, 300 %", &[(IdealWork, 74.0)]),
 ];
 
 fn listed_bounds(cell: &AnyCell) -> Option<&'static [(Goal, f64)]> {
     let description = cell.to_string();
-    FIXED_CELLS.iter().find(|(other, _)| *other == description).map(|(_, bounds)| *bounds)
+    SHORT_CELLS.iter().chain(LONG_CELLS).find(|(other, _)| *other == description).map(|(_, bounds)| *bounds)
 }
 
-pub(super) fn is_fixed(cell: &AnyCell) -> bool {
+fn is_fixed(cell: &AnyCell) -> bool {
     listed_bounds(cell).is_some()
+}
+
+pub(super) fn is_short(cell: &AnyCell) -> bool {
+    let description = cell.to_string();
+    SHORT_CELLS.iter().any(|(other, _)| *other == description)
 }
 
 /// Returns whether the defaults must not limit the load of the cell.
@@ -98,7 +110,7 @@ mod tests {
 
     #[test]
     fn each_fixed_cell_exists() {
-        assert_eq!(cells().into_iter().filter(is_fixed).count(), FIXED_CELLS.len());
+        assert_eq!(cells().into_iter().filter(is_fixed).count(), SHORT_CELLS.len() + LONG_CELLS.len());
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! The scenario `load`: clusters with default settings under too much and uneven load, and under loads that must lose nothing.
 //!
-//! A cell is a case with a call time, a number of clients and a number of tiers, or a named `workload`. A run has the fixed cells of
+//! A cell is a case with a call time, a number of clients and a number of tiers, or a named `workload`. A run has the short cells of
 //! `bounds`, or all cells with `RPCNET_LONG_TESTS`. `RPCNET_LOAD_CELLS` instead selects the cells whose description contains one of
-//! several texts, separated by `|`. The values of each cell go to standard error.
+//! several texts, separated by `|`. Each cell runs with five seeds, and its values go to standard error.
 
 mod bounds;
 mod cell;
 mod cluster;
 mod goal;
+mod samples;
 mod traffic;
 mod workload;
 
@@ -16,6 +17,7 @@ use std::{collections::BTreeSet, env, fmt};
 use self::{
     cell::{Case, Cell},
     goal::{Goal, Measurements},
+    samples::{SEED_COUNT, Samples},
     workload::Workload,
 };
 use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time, sweep};
@@ -47,6 +49,15 @@ const CASES: [Case; 14] = [
 enum AnyCell {
     Case(Cell),
     Workload(Workload),
+}
+
+impl AnyCell {
+    fn measure(self, seed: u64) -> Measurements {
+        sweep::run_on_own_thread(|| match self {
+            Self::Case(cell) => in_virtual_time(seed, cell.run(seed)),
+            Self::Workload(workload) => workload.measure(seed),
+        })
+    }
 }
 
 impl fmt::Display for AnyCell {
@@ -82,20 +93,17 @@ fn run(seed: u64) -> Report {
     let mut cells = cells();
     cells.retain(|cell| match &filter {
         Some(filter) => filter.split('|').any(|part| cell.to_string().contains(part)),
-        None => sweep::is_complete() || bounds::is_fixed(cell),
+        None => sweep::is_complete() || bounds::is_short(cell),
     });
     assert!(!cells.is_empty(), "RPCNET_LOAD_CELLS matches no cell: set it to a name such as `Overload`");
 
     let results = sweep::run_on_all_cores(&cells, |cell| {
-        let measurements = match cell {
-            AnyCell::Case(cell) => in_virtual_time(seed, cell.run(seed)),
-            AnyCell::Workload(workload) => workload.measure(seed),
-        };
-        eprintln!("{cell} | {}", format_values(&measurements));
-        (*cell, measurements)
+        let samples = Samples::collect(seed, |seed| cell.measure(seed));
+        eprintln!("{cell} | {samples}");
+        (*cell, samples.judged())
     });
 
-    let has_default_load = seed == bounds::SEED && !workload::is_customized();
+    let has_default_load = seed == bounds::FIRST_SEED && !workload::is_customized();
     let judges_mean = has_default_load && filter.is_none();
 
     let goals = results.iter().flat_map(|(_, measurements)| measurements).map(|(goal, _)| *goal);
@@ -107,21 +115,12 @@ fn run(seed: u64) -> Report {
     Report {
         setup: format!(
             "{} cells; handlers wait for a pool and cannot be cancelled; Poisson arrivals; timeouts of 10 s, or 60 s for calls of \
-             5 s; each value is the worst of the cells",
+             5 s; a cell has the median of {SEED_COUNT} seeds, or their worst value for a rule; each value is the worst of the cells",
             cells.len()
         ),
         reference: "the ideal dispatcher has one central queue",
         metrics,
     }
-}
-
-/// Marks each missed goal with `!`.
-fn format_values(measurements: &Measurements) -> String {
-    let pairs = measurements.iter().map(|(goal, value)| {
-        let mark = if goal.is_met_by(*value) { "" } else { "!" };
-        format!("{}={value:.2}{mark}", goal.definition().key)
-    });
-    Vec::from_iter(pairs).join(" ")
 }
 
 /// Returns the worst value of the cells, or the mean of the bottlenecks.
