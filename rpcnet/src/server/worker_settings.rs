@@ -9,7 +9,7 @@ use super::{
     settings::ServerSettings,
 };
 
-/// The settings that only `rpcnet-app` and `rpcnet-cluster` can know. They find them out after the server is bound.
+/// The settings that `rpcnet-app` and `rpcnet-cluster` add. They depend on the node, which starts after the server is bound.
 ///
 /// [`Server::worker_settings`](crate::Server::worker_settings) returns them. The defaults are those of a server without a cluster.
 #[derive(Debug, Default)]

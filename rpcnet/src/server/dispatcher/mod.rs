@@ -9,16 +9,17 @@
 //! | 3 | the layers of `layer` can reject it. If it has arrived without an identity, the access rules then apply again | `layers/` |
 //! | 4 | its version is checked, and it waits for a permit, unless it is a keyed retry with a record | [`queue`] |
 //! | 5 | the layers of `layer_once` can reject it | `layers/` |
-//! | 6 | a keyed retry gets its recorded response, and any other call runs | [`runner`] |
+//! | 6 | a keyed retry gets its recorded response, and any other call runs | [`launcher`] |
 //!
-//! A client that a layer rejects therefore learns nothing about the methods, takes no place in the queue, and cannot get the
-//! response of another client.
+//! A client that step 2 or 3 rejects therefore gets no signature of a method, no place in the queue, and no recorded response. If a
+//! layer rejects it only for lack of room, it can learn whether its own request has a record: see `layers/keyed.rs` and
+//! `layers/queries.rs`.
 //!
 //! This is the path of an ordinary call. Calls with another [`Purpose`] only exchange facts about keyed requests, and leave it early.
 
+mod launcher;
 mod purpose;
 mod queue;
-mod runner;
 
 use std::{
     future::poll_fn,
@@ -30,7 +31,7 @@ use std::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use self::{purpose::Purpose, queue::CallQueue, runner::Runner};
+use self::{launcher::Launcher, purpose::Purpose, queue::CallQueue};
 #[cfg(feature = "tower")]
 use super::layers::{self, LayerStack};
 use super::{
@@ -117,8 +118,8 @@ impl RequestDispatcher {
 
         // Each part holds the one that follows it, so the path is built from its end.
         let detached = Arc::new(DetachedCalls::new(Arc::clone(&admission), has_layers));
-        let runner = Runner::new(Arc::clone(&keyed), Arc::clone(&detached));
-        let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), runner);
+        let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached));
+        let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), launcher);
         #[cfg(feature = "tower")]
         let queue = queue.with_once_layers(settings.once_layers);
         let queue = Arc::new(queue);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::runner::Runner;
+use super::launcher::Launcher;
 #[cfg(feature = "tower")]
 use crate::server::layers::{self, LayerStack, Layers};
 use crate::{
@@ -27,27 +27,27 @@ use crate::{
 pub(super) struct CallQueue {
     admission: Arc<Admission>,
     keyed: Arc<KeyedCalls>,
-    /// The layers of `ServerBuilder::layer_once`, if the server has any. They pass their calls to `runner`.
+    /// The layers of `ServerBuilder::layer_once`, if the server has any. They pass their calls to `launcher`.
     #[cfg(feature = "tower")]
     once_layers: Option<Arc<LayerStack>>,
-    runner: Runner,
+    launcher: Launcher,
 }
 
 impl CallQueue {
-    pub(super) fn new(admission: Arc<Admission>, keyed: Arc<KeyedCalls>, runner: Runner) -> Self {
+    pub(super) fn new(admission: Arc<Admission>, keyed: Arc<KeyedCalls>, launcher: Launcher) -> Self {
         Self {
             admission,
             keyed,
             #[cfg(feature = "tower")]
             once_layers: None,
-            runner,
+            launcher,
         }
     }
 
     #[cfg(feature = "tower")]
     pub(super) fn with_once_layers(self, layers: Layers) -> Self {
-        let runner = self.runner.clone();
-        let once_layers = layers.build(&self.keyed, move |route, request| runner.start(route, request));
+        let launcher = self.launcher.clone();
+        let once_layers = layers.build(&self.keyed, move |route, request| launcher.start(route, request));
         Self { once_layers, ..self }
     }
 
@@ -111,6 +111,6 @@ impl CallQueue {
         if let Some(stack) = &self.once_layers {
             return Ok(layers::call_once(stack, route, request));
         }
-        self.runner.start(route, request)
+        self.launcher.start(route, request)
     }
 }

@@ -73,7 +73,7 @@ pub(crate) fn start(
             Box::pin(ready(replay(&recorded?, &request.context, convert_with)))
         }
 
-        // Only the store can tell. The claim is detached, because its outcome must be recorded even if the client gives up.
+        // The record can be in the store. The claim is detached, because its outcome must be recorded even if the client gives up.
         KeyedCallAction::ClaimFromStore(claim) => {
             let claimed_route = Arc::clone(route);
             let admission = Arc::clone(&calls.admission);

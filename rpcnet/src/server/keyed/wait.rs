@@ -1,4 +1,4 @@
-//! Lets a keyed call wait in the queue. A retry needs no permit for its recorded response, so it does not wait.
+//! Lets a keyed call wait in the queue. If its request has a record, it needs no permit, and does not wait.
 
 use bytes::Bytes;
 use tokio::time::Instant;

@@ -1,4 +1,4 @@
-//! The tower layers of a server. A `stack` of them ends in a function that passes the call on, so they do not know what follows.
+//! The tower layers of a server. A `stack` of them ends in a function that passes the call on, so they do not depend on what follows.
 //!
 //! A layer sees a `server_request`, and wraps a `router_service`. If it rejects a `keyed` call or one of the `queries` of a handover,
 //! the `trail` of that call has what the server still needs for its reply.

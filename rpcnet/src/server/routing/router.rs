@@ -15,7 +15,11 @@ use super::{
     service::Service,
 };
 use crate::{
-    base::{Executed, MethodId, Reason, Status},
+    base::{
+        Executed, MethodId, Reason,
+        Sentence::{CallableMethods, NoMethods},
+        Status,
+    },
     call::MethodName,
     schema::{Schema, ServiceLayout, route_keys::warn_about_route_keys},
     server::bind_error::DuplicateMethod,
@@ -213,7 +217,7 @@ impl Router {
             "check the name, and that the server serves this trait".to_owned()
         } else {
             let callable = self.methods.values().filter(|route| route.check_access(caller).is_ok());
-            format!("this client can call {}", list_names(callable))
+            format!("{CallableMethods} {}", list_names(callable))
         };
         let message = format!("the server has no method with id {id}; {hint}");
         Status::new(Reason::UnknownMethod, Executed::No, message)
@@ -238,7 +242,7 @@ pub(super) fn list_names<'a>(routes: impl Iterator<Item = &'a Arc<Route>>) -> St
     let more = names.len().saturating_sub(LISTED_NAMES_MAX);
     names.truncate(LISTED_NAMES_MAX);
     match (names.is_empty(), more) {
-        (true, _) => "no methods".to_owned(),
+        (true, _) => NoMethods.to_string(),
         (false, 0) => names.join(", "),
         (false, more) => format!("{} and {more} more", names.join(", ")),
     }

@@ -1,5 +1,5 @@
-//! The order in which a server checks a call. It is a security rule: a client that fails one check must learn nothing from the
-//! later ones, and must use none of their resources.
+//! The order in which a server checks a call. It is a security rule: a client without access must get no signature of a method, no
+//! place in the queue, and no recorded response.
 //!
 //! Each test sends a call with several faults, and removes the one that the server reports until none is left.
 
@@ -9,12 +9,12 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::{
-    CallOptions, Codec, Executed, Metadata, Reason, Server, ServerHandle, Status,
+    CallInvoker, CallOptions, Codec, Executed, Metadata, Reason, Server, ServerHandle, Status,
     base::{Handover, HandoverNote, HandoverStep},
     call::{AttemptTerms, HttpCaller, KeyRoute, Request},
     layer::{AuthorizeLayer, ServerRequest},
     rpc_trait,
-    server::call::gateways::OtherWorkers,
+    server::{call::gateways::OtherWorkers, routing::access::AnonymousCalls},
     transport::{Identity, Peer, memory::MemoryNetwork},
 };
 
@@ -91,11 +91,23 @@ struct Call {
     method: &'static str,
     request_id: Option<Uuid>,
     step: Option<HandoverStep>,
-    /// Whether another worker sends it for an HTTP client.
-    is_lookup: bool,
+    sender: Sender,
 }
 
-const BALANCE: Call = Call { method: "Payments/balance", request_id: None, step: None, is_lookup: false };
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sender {
+    /// A gateway in the process of the server, on behalf of the caller.
+    Gateway,
+    /// The same gateway with a connection.
+    RemoteGateway,
+    /// A client without an identity, whose token names the caller.
+    TokenHolder,
+    /// Another worker, which looks for the record of its HTTP client.
+    Worker,
+}
+
+const BALANCE: Call =
+    Call { method: "Payments/balance", request_id: None, step: None, sender: Sender::Gateway };
 const CHARGE: Call = Call { method: "Payments/charge", request_id: Some(REQUEST_ID), ..BALANCE };
 
 struct TestServer(ServerHandle);
@@ -111,12 +123,20 @@ impl TestServer {
             })
         };
 
+        let identify = AuthorizeLayer::new(|request: &mut ServerRequest| {
+            if let Some(name) = request.context().metadata().get("name").map(Identity::new) {
+                request.set_identity(name);
+            }
+            Ok(())
+        });
+
         let server = Server::builder()
             .transport(MemoryNetwork::new(1).host([10, 0, 0, 1]))
             .service(PaymentsServer::new(()))
             .allow("*", ["shop"])
             .allow_on_behalf(["gateway"])
             .layer(require("token", Reason::Unauthenticated))
+            .layer(identify)
             .layer_once(require("quota", Reason::QuotaExceeded))
             .slots("database", 1, ["Payments/*"])
             .queued_calls_max(0)
@@ -128,6 +148,7 @@ impl TestServer {
         let workers =
             OtherWorkers::new(certificates, |sender, _| Box::pin(async move { sender.as_str() == "worker" }));
         server.worker_settings().other_workers = Some(workers);
+        server.worker_settings().anonymous_calls = AnonymousCalls::RejectedAfterLayers;
 
         let handle = server.handle();
         tokio::spawn(server.serve());
@@ -180,13 +201,20 @@ async fn invoke(server: ServerHandle, call: Call, faults: Vec<Fault>) -> Result<
     }
 
     let caller = Identity::new(if has(DeniedCaller) { "guest" } else { "shop" });
+    if call.sender == Sender::TokenHolder {
+        metadata = metadata.with("name", caller.as_str()).unwrap();
+    }
+
     let options = CallOptions::new().metadata(metadata);
-    let (sender, options) = if call.is_lookup {
-        ("worker", HttpCaller { identity: Some(caller), route: KeyRoute::Worker }.add_to(options).unwrap())
-    } else {
-        ("gateway", options.on_behalf_of(&caller))
+    let (sender, options) = match call.sender {
+        Sender::Gateway | Sender::RemoteGateway => (Some("gateway"), options.on_behalf_of(&caller)),
+        Sender::TokenHolder => (None, options),
+        Sender::Worker => {
+            let client = HttpCaller { identity: Some(caller), route: KeyRoute::Worker };
+            (Some("worker"), client.add_to(options).unwrap())
+        }
     };
-    let sender = Identity::new(if has(UntrustedSender) { "stranger" } else { sender });
+    let sender = sender.map(|name| Identity::new(if has(UntrustedSender) { "stranger" } else { name }));
 
     let arguments = match (has(InvalidArguments), has(ReusedRequestId)) {
         (true, _) => r#"{"cents":"five"}"#,
@@ -199,7 +227,11 @@ async fn invoke(server: ServerHandle, call: Call, faults: Vec<Fault>) -> Result<
 
     let terms = AttemptTerms { wait: None, handover: call.step.map(|step| Handover { turn: 1, step }) };
     let peer = Peer::Process { pid: None, uid: None };
-    Ok(server.invoke_for(peer, Some(sender), request, terms).await?.payload)
+    let response = match call.sender {
+        Sender::RemoteGateway => server.channel_for(peer, sender).unwrap().invoke(request).await,
+        _ => server.invoke_for(peer, sender, request, terms).await,
+    };
+    Ok(response?.payload)
 }
 
 fn json(text: &str) -> Bytes {
@@ -228,10 +260,26 @@ async fn a_plain_call_passes_access_rules_layers_version_and_admission_before_it
         NoQuota,
         InvalidArguments,
     ];
-    let (reported, result) = server.reported_faults(BALANCE, &order).await;
+    for sender in [Sender::Gateway, Sender::RemoteGateway] {
+        let (reported, result) = server.reported_faults(Call { sender, ..BALANCE }, &order).await;
 
-    assert_eq!(reported, order);
-    assert_eq!(result.unwrap(), json("5"));
+        assert_eq!(reported, order);
+        assert_eq!(result.unwrap(), json("5"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_access_rules_apply_to_the_identity_from_a_layer_directly_after_the_layers() {
+    let server = TestServer::start().await;
+    let order = [NoToken, DeniedCaller, OtherVersion, FullQueue, NoQuota, InvalidArguments];
+
+    for call in [BALANCE, CHARGE] {
+        let (reported, result) =
+            server.reported_faults(Call { sender: Sender::TokenHolder, ..call }, &order).await;
+
+        assert_eq!(reported, order);
+        assert_eq!(result.unwrap(), json("5"));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,7 +358,7 @@ async fn a_report_needs_no_permission_and_no_known_method() {
 async fn a_lookup_needs_a_worker_and_an_allowed_http_client_and_reaches_no_layer() {
     for step in [None, Some(QUERY)] {
         let server = TestServer::start().await;
-        let lookup = Call { is_lookup: true, step, ..CHARGE };
+        let lookup = Call { sender: Sender::Worker, step, ..CHARGE };
 
         let status = server.send(lookup, &COMMON_FAULTS).await.unwrap_err();
         assert!(status.message().contains("it does not trust stranger"), "{status}");

@@ -17,12 +17,12 @@ use crate::{
 
 /// The last part of the path of a call. It selects how a method runs.
 #[derive(Debug, Clone)]
-pub(super) struct Runner {
+pub(super) struct Launcher {
     keyed: Arc<KeyedCalls>,
     detached: Arc<DetachedCalls>,
 }
 
-impl Runner {
+impl Launcher {
     pub(super) fn new(keyed: Arc<KeyedCalls>, detached: Arc<DetachedCalls>) -> Self {
         Self { keyed, detached }
     }
