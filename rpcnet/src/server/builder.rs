@@ -442,7 +442,7 @@ impl ServerBuilder {
     ///
     /// Returns the same errors as [`bind`](Self::bind), except [`BindError::Listen`].
     pub fn in_process(self) -> Result<InProcessChannel, BindError> {
-        let (router, settings) = self.finish()?;
+        let (router, settings, _) = self.finish()?;
         Ok(InProcessChannel::from_router(router, settings))
     }
 
@@ -474,8 +474,7 @@ impl ServerBuilder {
     /// ([`allow`](Self::allow)) is invalid.
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
-        let transport = Arc::clone(&self.transport);
-        let (mut router, mut settings) = self.finish()?;
+        let (mut router, mut settings, transport) = self.finish()?;
 
         let listener = match address.check_form() {
             Ok(()) => transport.listen(&address).await,
@@ -507,7 +506,7 @@ impl ServerBuilder {
     }
 
     /// Applies the settings that name methods, now that the router has all of them.
-    fn finish(self) -> Result<(Router, ServerSettings), BindError> {
+    fn finish(self) -> Result<(Router, ServerSettings, Arc<dyn Transport>), BindError> {
         let mut router = self.router?;
         let mut settings = self.settings;
 
@@ -520,6 +519,6 @@ impl ServerBuilder {
         for methods in &self.without_automatic_limit {
             settings.method_limits.turn_automatic_limit_off(&router, methods)?;
         }
-        Ok((router, settings))
+        Ok((router, settings, self.transport))
     }
 }

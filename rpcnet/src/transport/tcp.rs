@@ -250,7 +250,7 @@ mod tests {
     #[tokio::test]
     async fn the_rejection_of_an_address_differs_from_a_denial_by_the_system() {
         let rejection =
-            Tcp::loopback().listen(&"0.0.0.0:0".into()).await.err().expect("the address is rejected");
+            Tcp::loopback().listen(&"0.0.0.0:0".into()).await.expect_err("the address is rejected");
 
         assert!(NotLoopback::is_cause_of(&rejection), "{rejection}");
         assert!(!NotLoopback::is_cause_of(&rejection.kind().into()));
