@@ -20,12 +20,12 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Returns the `ClaimedRecord` of a request whose record is in a store.
     fn store_record(&self) -> Option<&dyn Any>;
 
-    /// Returns an error if the request must not get a result now.
+    /// Returns an error if a success must not end the request now.
     fn check_complete(&self) -> Result<(), Status> {
         Ok(())
     }
 
-    /// Returns an error if only a success may end the request now.
+    /// Returns an error if an error must not end the request now.
     fn check_error_is_final(&self) -> Result<(), Status> {
         Ok(())
     }

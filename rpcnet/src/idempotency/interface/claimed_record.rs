@@ -50,7 +50,7 @@ impl ClaimedRecord {
             .running_request()
             .map_or(Ok(()), KeyedExecution::check_error_is_final)
             .map_err(StoreError::unavailable)?;
-        Self::for_success(context, store)
+        Self::take(context, store)
     }
 
     /// Returns the record for the commit of an `Ok`, also if the handler no longer has the last steps of an earlier run.
@@ -63,7 +63,10 @@ impl ClaimedRecord {
             .running_request()
             .map_or(Ok(()), KeyedExecution::check_complete)
             .map_err(StoreError::unavailable)?;
+        Self::take(context, store)
+    }
 
+    fn take(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
         let record = Self::of_handler(context).filter(|record| record.store_secret == store.secret());
         record.inspect(|record| record.mark_taken()).cloned().ok_or(StoreError::ForeignContext)
     }

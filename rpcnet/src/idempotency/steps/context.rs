@@ -5,9 +5,9 @@ use std::{convert::Infallible, future::poll_fn, pin::pin, time::Duration};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{clock::UnixTime, journal::CallId, made_calls::StepKind, open_step::OpenStep, statuses};
+use super::{journal::CallId, made_calls::StepKind, open_step::OpenStep, statuses};
 use crate::{
-    base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status, error_text},
+    base::{AppError, CallError, Code, Executed, Reason, ResponseKind, Status},
     call::{Context, Response, nested_time::NestedCall},
     codec::Codec,
     idempotency::request::now,
@@ -135,54 +135,38 @@ impl Context {
         F: Future<Output = Result<T, AppError>>,
     {
         let step = OpenStep::start(self, name, StepKind::Future)?;
-        let fail = |status, cause| step.run().fail(step.index, status, Some(cause));
-        let unreadable = |error| {
-            fail(
-                statuses::step_failed(name, "has a value that does not fit its type in JSON"),
-                error_text::of_codec(error),
-            )
+
+        let (index, stored) = step.look_up(CallId::FUTURE, None, None)?;
+        if let Some(stored) = stored {
+            return step.finish_with_value(&stored.payload);
+        }
+        step.start_future(index).await?;
+
+        let mut future = pin!(async { run(step.id).await });
+        let result = tokio::select! {
+            biased;
+            result = poll_fn(|cx| step.enter(|| future.as_mut().poll(cx))) => result,
+            never = warn_if_slow(&step) => match never {},
         };
 
-        let (index, recorded) = step.look_up(CallId::FUTURE, None, None)?;
-        let response = if let Some(response) = recorded {
-            response
-        } else {
-            step.run().start_effect(UnixTime::now(), step.index, index, None);
-            step.save().await?;
-            step.run().send(index);
-
-            let mut future = pin!(async { run(step.id).await });
-            let result = tokio::select! {
-                biased;
-                result = poll_fn(|cx| step.enter(|| future.as_mut().poll(cx))) => result,
-                never = warn_if_slow(&step) => match never {},
-            };
-
-            let value = match (result, step.take_calls()) {
-                // The future can have hidden that error, and its value can contain the result of another call.
-                (_, calls) if calls.is_reordered => return Err(step.fail_as_reordered()),
-                (Err(error), _) => {
-                    let error =
-                        Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());
-                    step.run().restart_step(step.index);
-                    return Err(fail(statuses::passing_error(name), error.error_text(None)));
-                }
-                (_, calls) if calls.lacks_keyed_response => {
-                    return Err(fail(statuses::passing_error(name), statuses::hidden_failure().to_string()));
-                }
-                (Ok(value), _) => Codec::Json.encode(&value).map_err(unreadable)?,
-            };
-
-            let response = Response::new(ResponseKind::Ok, value);
-            step.record_response(index, None, &response);
-            step.save().await?;
-            response
+        let json = match (result, step.take_calls()) {
+            // The future can have hidden that error, and its value can contain the result of another call.
+            (_, calls) if calls.is_reordered => return Err(step.fail_as_reordered()),
+            (Err(error), _) => {
+                let error =
+                    Response::new(ResponseKind::AppError, Codec::Json.encode(&error).unwrap_or_default());
+                return Err(step.fail_for_now(error.error_text(None)));
+            }
+            (_, calls) if calls.lacks_keyed_response => {
+                return Err(step.fail_for_now(statuses::hidden_failure().to_string()));
+            }
+            (Ok(value), _) => Codec::Json.encode(&value).map_err(|error| step.fail_as_unreadable(error))?,
         };
 
-        // Also in the first run, so that all runs get the same value.
-        let value = Codec::Json.decode(&response.payload).map_err(unreadable)?;
-        step.run().finish_step(now(), step.index, None);
-        Ok(value)
+        let response = Response::new(ResponseKind::Ok, json);
+        step.record_response(index, None, &response);
+        step.save().await?;
+        step.finish_with_value(&response.payload)
     }
 }
 

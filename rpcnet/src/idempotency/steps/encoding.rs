@@ -20,6 +20,9 @@ pub(super) const RESULTS_BYTES_MAX: usize = 1 << 20;
 /// A result up to this size is always recorded, so that a large read cannot displace the receipt of a charge.
 pub(super) const SMALL_RESULT_BYTES_MAX: usize = 1 << 10;
 
+/// The maximum size of the values of `Context::run_step` in one journal. Each rerun reads them all.
+pub(super) const VALUES_BYTES_MAX: usize = 4 << 20;
+
 /// The maximum size of recorded arguments. An upload must not go to the store too.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
 

@@ -15,6 +15,8 @@ pub(super) enum StepKind {
     Calls,
     /// `Context::record_step`: the journal also has the value of its future.
     Future,
+    /// `Context::run_step`: the journal has the value of its future, and the response of its keyed call.
+    Value,
 }
 
 /// The calls that the function of a step has made since its last start.
@@ -33,6 +35,12 @@ pub(super) struct MadeCalls {
     pub(super) was_rejected: bool,
     /// The last error that a method has returned.
     pub(super) error: Option<String>,
+    /// Whether the final response of the keyed call is an error.
+    pub(super) has_keyed_error: bool,
+    /// Whether a call that is not recorded has ended without a final response.
+    pub(super) lacks_other_response: bool,
+    /// The reason for which a call was refused.
+    pub(super) refusal: Option<&'static str>,
 }
 
 /// The first keyed call of a function, which gets the id of the step.
@@ -66,6 +74,7 @@ impl MadeCalls {
 
         match (id, step) {
             (Some(id), _) if id.kind == CallKind::Keyed => self.add_keyed(step, id, given_id),
+            (_, StepKind::Value) => Handling::PassThrough,
             (Some(id), _) => Handling::Record(id),
             (None, StepKind::Future) => Handling::PassThrough,
             (None, StepKind::Calls) => Handling::Refuse(UNREPEATABLE),
@@ -86,6 +95,10 @@ impl MadeCalls {
         let has_same_id = given_id.is_some() && (first.id.method, first.given_id) == (id.method, given_id);
         if has_same_id && first.id == id && first.index.is_some() {
             return Handling::Record(id);
+        }
+
+        if step == StepKind::Value {
+            return Handling::Refuse("makes a second keyed call; give each one its own step");
         }
 
         // This call may have run under the id of the step, and would run again under its own.

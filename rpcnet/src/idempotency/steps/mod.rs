@@ -5,7 +5,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `context` | the methods that a handler calls |
+//! | `run_step`, `step_error`, `context` | the methods that a handler calls |
 //! | `open_step`, `made_calls` | one running step, which sends its calls |
 //! | `request` | the start and the end of a run, and its warnings |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
@@ -24,9 +24,12 @@ mod open_step;
 mod replay;
 mod request;
 mod run;
+mod run_step;
 mod statuses;
+mod step_error;
 mod storage;
 
+pub use self::step_error::StepError;
 pub(crate) use self::{
     local::LocalJournals,
     request::{RequestWithSteps, Steps},

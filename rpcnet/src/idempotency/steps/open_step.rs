@@ -1,8 +1,10 @@
 //! A step while its function runs. It replays the calls of generated clients, or records and sends them.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use serde::{Serialize, de::DeserializeOwned};
 use tracing::Instrument;
 use uuid::Uuid;
 
@@ -16,14 +18,18 @@ use super::{
     statuses,
 };
 use crate::{
-    base::{Executed, OnBehalfOf, ResponseKind, Status, task},
+    base::{Executed, OnBehalfOf, ResponseKind, Status, error_text, task},
     call::{
         Context, Request, Response,
         nested_outcome::Attempts,
         step_call::{CallFuture, STEP, SendCall, StepCall, StepInvoker},
     },
+    codec::{Codec, CodecError},
     descriptor::MethodLayout,
-    idempotency::{request::now, values::share_owner},
+    idempotency::{
+        request::now,
+        values::{StoredResponse, share_owner},
+    },
     transport::BoxFuture,
 };
 
@@ -45,7 +51,7 @@ impl OpenStep {
         let Some(request) = RequestWithSteps::of_handler(context) else {
             return Err(statuses::step_failed(
                 name,
-                "needs a keyed method with `#[rpc(on_unknown = \"rerun\")]`",
+                "needs a keyed method with `#[rpc(durable)]` or `#[rpc(on_unknown = \"rerun\")]`",
             ));
         };
 
@@ -104,6 +110,110 @@ impl OpenStep {
         run.fail(self.index, status, None)
     }
 
+    /// Stores the start of the step's future, before it is polled.
+    pub(super) async fn start_future(&self, index: CallIndex) -> Result<(), Status> {
+        self.run().start_effect(UnixTime::now(), self.index, index, None);
+        self.save().await?;
+        self.run().send(index);
+        Ok(())
+    }
+
+    /// Returns the value of the future in JSON, or an error if the calls of the step forbid storing it.
+    pub(super) fn encode_value(&self, value: &impl Serialize) -> Result<Bytes, Status> {
+        let calls = self.take_calls();
+        self.check_calls(&calls)?;
+
+        if calls.lacks_keyed_response {
+            return Err(self.fail_for_now(statuses::hidden_failure().to_string()));
+        }
+        if self.has_left_out_keyed_call(&calls) {
+            return Err(self.fail(
+                "has made no keyed call, but its earlier one has no response and may have taken effect",
+            ));
+        }
+        Codec::Json.encode(value).map_err(|error| self.fail_as_unreadable(error))
+    }
+
+    pub(super) async fn store_value(&self, index: CallIndex, json: Bytes) -> Result<(), Status> {
+        let stored = Bytes::from(StoredResponse::new(&Response::new(ResponseKind::Ok, json)).to_bytes());
+        if !self.run().reserve_room_for_value(stored.len()) {
+            let limit = encoding::VALUES_BYTES_MAX >> 20;
+            return Err(self.fail(&format!(
+                "has a value of {} bytes, and those of a request can have {limit} MiB together; store it elsewhere, and return its key",
+                stored.len()
+            )));
+        }
+
+        self.run().end_call(index, CallEnd::Responded(ResponseKind::Ok, Some(stored)));
+        self.save().await
+    }
+
+    /// Decodes the stored value. The first run uses it too, so that all runs get the same one.
+    pub(super) fn finish_with_value<T: Serialize + DeserializeOwned>(
+        &self,
+        json: &[u8],
+    ) -> Result<T, Status> {
+        let value = Codec::Json.decode(json).map_err(|error| self.fail_as_unreadable(error))?;
+        self.run().finish_step(now(), self.index, None);
+        Ok(value)
+    }
+
+    /// Ends a step of `Context::run_step` whose future has returned an error. Returns an error if the step has refused a call.
+    pub(super) fn handle_error(&self, text: String) -> Result<(), Status> {
+        let calls = self.take_calls();
+        self.check_calls(&calls)?;
+
+        if calls.lacks_keyed_response || calls.lacks_other_response || self.has_left_out_keyed_call(&calls) {
+            self.fail_for_now(text);
+            return Ok(());
+        }
+
+        let mut run = self.run();
+        run.finish_step(now(), self.index, Some(text.clone()));
+
+        // Each run gets the error of a keyed method again. After any other, the step can still succeed in the next run.
+        if !calls.has_keyed_error {
+            let status = statuses::unstored_error(run.name_of(self.index));
+            run.fail_with_answer(self.index, status, text);
+        }
+        Ok(())
+    }
+
+    pub(super) fn handle_timeout(&self, timeout: Duration) -> Status {
+        let mut run = self.run();
+        run.restart_step(self.index);
+
+        let status = statuses::timed_out(run.name_of(self.index), timeout);
+        run.fail(self.index, status, None)
+    }
+
+    /// Ends the run if the step has refused a call, also if its function has hidden that error.
+    fn check_calls(&self, calls: &MadeCalls) -> Result<(), Status> {
+        calls.refusal.map_or(Ok(()), |problem| Err(self.fail(problem)))
+    }
+
+    fn has_left_out_keyed_call(&self, calls: &MadeCalls) -> bool {
+        let run = self.run();
+        !calls.has_keyed_call()
+            && (run.has_unanswered_keyed_call(self.index) || run.logged_only.contains(&self.id))
+    }
+
+    /// Ends the run for a problem that can pass. `cause` is for the log.
+    pub(super) fn fail_for_now(&self, cause: String) -> Status {
+        let mut run = self.run();
+        run.restart_step(self.index);
+
+        let status = statuses::passing_error(run.name_of(self.index));
+        run.fail(self.index, status, Some(cause))
+    }
+
+    pub(super) fn fail_as_unreadable(&self, error: CodecError) -> Status {
+        let mut run = self.run();
+        let status =
+            statuses::step_failed(run.name_of(self.index), "has a value that does not fit its type in JSON");
+        run.fail(self.index, status, Some(error_text::of_codec(error)))
+    }
+
     pub(super) fn take_calls(&self) -> MadeCalls {
         std::mem::take(&mut *self.calls.lock())
     }
@@ -156,7 +266,7 @@ impl OpenStep {
         let recorded = self.run().reserve_room(recorded);
 
         // The value of a future covers its calls, and a stream is never recorded.
-        let is_covered = self.kind == StepKind::Future && method.is_some();
+        let is_covered = self.kind != StepKind::Calls && method.is_some();
         if recorded.is_none() && !is_covered && response.items.is_none() {
             self.warn(
                 "the journal cannot hold the result of a step, so a rerun runs the step again; keep the results of a request below \
@@ -182,16 +292,25 @@ impl OpenStep {
             let _ = tokio::time::timeout(FIRST_CALL_WAIT_MAX, self.first_keyed_call.read()).await;
         }
 
-        let handling = self.calls.lock().add(self.kind, id, given_id);
+        // The author of such a call expects its own id to count, and the step would replace it.
+        let has_other_id = given_id.is_some_and(|given| given != self.id);
+        let handling = if has_other_id && self.kind == StepKind::Value {
+            Handling::Refuse(
+                "makes a keyed call with another request id than its own; pass the id that its function gets",
+            )
+        } else {
+            self.calls.lock().add(self.kind, id, given_id)
+        };
         let id = match handling {
             Handling::Record(id) => id,
             Handling::PassThrough => {
                 if is_further_keyed_call {
                     self.save().await?;
                 }
-                return STEP.scope(None, async { send(request).await }).await;
+                return self.pass_through(request, send).await;
             }
             Handling::Refuse(message) => {
+                self.calls.lock().refusal = Some(message);
                 return Err(statuses::refused_call(message).with_context(&request.name));
             }
             Handling::Reordered => return Err(self.fail_as_reordered()),
@@ -199,7 +318,7 @@ impl OpenStep {
 
         let _running = (id.kind == CallKind::Keyed).then(|| self.first_keyed_call.try_write());
 
-        if id.kind == CallKind::Keyed && given_id.is_some_and(|given| given != self.id) {
+        if id.kind == CallKind::Keyed && has_other_id {
             self.warn(
                 "a step calls with another request id than its own, which is replaced; pass the id that its function gets",
             );
@@ -216,10 +335,25 @@ impl OpenStep {
 
         let (response, was_rejected) = result?;
         calls.was_rejected |= was_rejected;
+        if id.kind == CallKind::Keyed {
+            calls.has_keyed_error = response.kind != ResponseKind::Ok && !was_rejected;
+        }
         if response.kind != ResponseKind::Ok {
             calls.error = Some(response.error_text(method));
         }
         Ok(response)
+    }
+
+    /// Sends a call that the journal does not record, and notes whether it has got a final response.
+    async fn pass_through(&self, request: Request, send: SendCall<'_>) -> Result<Response, Status> {
+        let mut attempts = Attempts::default();
+        let mut call = pin!(STEP.scope(None, async { send(request).await }));
+        let result = poll_fn(|cx| attempts.collect(|| call.as_mut().poll(cx))).await;
+
+        let is_final =
+            result.as_ref().is_ok_and(|response| response.kind == ResponseKind::Ok || !attempts.was_rejected);
+        self.calls.lock().lacks_other_response |= !is_final;
+        result
     }
 
     /// Returns the same as `send`.

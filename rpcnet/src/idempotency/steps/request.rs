@@ -204,12 +204,26 @@ impl RequestWithSteps {
         };
 
         let mut run = self.steps.run.lock();
-        if response.kind != ResponseKind::Ok && !is_transient {
+        let is_error = response.kind != ResponseKind::Ok;
+        if is_error && !is_transient {
             run.handle_final_error();
         }
 
+        if is_error && self.has_committed() {
+            run.check_answered()?;
+            return Ok(true);
+        }
+        if is_error && run.is_error_final {
+            run.check_answered()?;
+            self.steps.check_not_stopped_early(&run)?;
+
+            // After a rollback, the error would otherwise remove the record of the request.
+            context.response_extras().is_not_executed = false;
+            return Ok(true);
+        }
+
         run.check_complete()?;
-        if response.kind == ResponseKind::Ok || self.has_committed() {
+        if !is_error {
             return Ok(true);
         }
 
@@ -316,6 +330,8 @@ impl KeyedExecution for RequestWithSteps {
     }
 
     fn check_error_is_final(&self) -> Result<(), Status> {
-        self.steps.check_not_stopped_early(&self.steps.run.lock())
+        let run = self.steps.run.lock();
+        self.steps.check_not_stopped_early(&run)?;
+        run.check_answered()
     }
 }

@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 use super::{
     clock::UnixTime,
-    encoding::{RESULTS_BYTES_MAX, SMALL_RESULT_BYTES_MAX},
-    journal::{CallId, CallIndex, CallKind, Journal, Message},
+    encoding::{RESULTS_BYTES_MAX, SMALL_RESULT_BYTES_MAX, VALUES_BYTES_MAX},
+    journal::{Call, CallId, CallIndex, CallKind, Journal, Message},
     replay::Replay,
     statuses,
 };
@@ -43,15 +43,22 @@ pub(super) struct Run {
     inputs: Vec<ProvisionalResult>,
     effects: BTreeMap<CallIndex, Effect>,
     result_bytes: usize,
+    /// The part of `result_bytes` that the values of futures have.
+    value_bytes: usize,
     /// The first step without a response, and the error for the outer caller.
-    failure: Option<(StepError, Status)>,
+    failure: Option<(StepCause, Status)>,
+    /// Whether each failure is an error that the function of a step has returned with all its responses. The handler can then end the
+    /// request with a final error.
+    has_only_answered_failures: bool,
+    /// Whether the handler has marked its error as final since the start of its last step.
+    pub(super) is_error_final: bool,
     /// The steps that have returned the errors of their methods.
-    errors: BTreeMap<usize, StepError>,
+    errors: BTreeMap<usize, StepCause>,
 }
 
 /// The error of a step, for the log.
 #[derive(Debug, Clone)]
-pub(super) struct StepError {
+pub(super) struct StepCause {
     pub(super) step: usize,
     pub(super) text: String,
 }
@@ -89,11 +96,13 @@ pub(super) enum CallEnd {
 
 impl Run {
     pub(super) fn new(journal: Journal, logged_only: BTreeSet<Uuid>, has_earlier_steps: bool) -> Self {
-        let responses =
-            journal.steps().iter().flat_map(|step| &step.calls).filter_map(|call| call.response.as_ref());
+        let calls = journal.steps().iter().flat_map(|step| &step.calls);
+        let size = |call: &Call| call.response.as_ref().map_or(0, Bytes::len);
+
         Self {
             replay: Replay::new(&journal),
-            result_bytes: responses.map(Bytes::len).sum(),
+            result_bytes: calls.clone().map(size).sum(),
+            value_bytes: calls.filter(|call| call.id == CallId::FUTURE).map(size).sum(),
             journal,
             logged_only,
             has_earlier_steps,
@@ -109,6 +118,7 @@ impl Run {
         let step = self.journal.find_or_add_step(name, self.last_reached);
         self.last_reached = Some(step);
         self.just_finished = None;
+        self.is_error_final = false;
 
         if !self.replay.reach(step) {
             self.fail(step, statuses::step_failed(name, "is used twice; give each step its own name"), None);
@@ -117,7 +127,8 @@ impl Run {
             self.fail(step, statuses::step_failed(name, "follows the commit, and can never run"), None);
         }
 
-        // A fallback for a step with an unknown outcome could take effect beside it.
+        // A fallback for a step with an unknown outcome could take effect beside it. The request must not end without that fallback.
+        self.has_only_answered_failures = false;
         self.check_not_failed()?;
         self.replay.open(&self.journal, step);
         Ok(step)
@@ -165,7 +176,7 @@ impl Run {
         self.replay.finish(&mut self.journal, step);
         self.just_finished = Some((step, now));
         if let Some(text) = error {
-            self.errors.insert(step, StepError { step, text });
+            self.errors.insert(step, StepCause { step, text });
         }
     }
 
@@ -214,10 +225,26 @@ impl Run {
         self.journal.calls_of(step).any(|(_, call)| call.response.is_none())
     }
 
+    pub(super) fn has_unanswered_keyed_call(&self, step: usize) -> bool {
+        self.journal
+            .calls_of(step)
+            .any(|(_, call)| call.id.kind == CallKind::Keyed && call.response.is_none())
+    }
+
+    /// Ends the run without a success, after an error that the handler can still make final.
+    pub(super) fn fail_with_answer(&mut self, step: usize, status: Status, cause: String) {
+        let had_only_answers = self.failure.is_none() || self.has_only_answered_failures;
+
+        self.fail(step, status, Some(cause));
+        self.has_only_answered_failures = had_only_answers;
+    }
+
     /// Ends the run without a result. Returns the status of its first failure.
     pub(super) fn fail(&mut self, step: usize, status: Status, cause: Option<String>) -> Status {
+        self.has_only_answered_failures = false;
+
         let text = cause.unwrap_or_else(|| status.message().to_owned());
-        self.failure.get_or_insert((StepError { step, text }, status)).1.clone()
+        self.failure.get_or_insert((StepCause { step, text }, status)).1.clone()
     }
 
     fn check_not_failed(&self) -> Result<(), Status> {
@@ -307,6 +334,16 @@ impl Run {
             .inspect(|response| self.result_bytes += response.len())
     }
 
+    /// Returns false if the journal has no room for the value of a future.
+    pub(super) fn reserve_room_for_value(&mut self, bytes: usize) -> bool {
+        let has_room = self.value_bytes + bytes <= VALUES_BYTES_MAX;
+        if has_room {
+            self.value_bytes += bytes;
+            self.result_bytes += bytes;
+        }
+        has_room
+    }
+
     /// The second argument of `filter` is whether the result is that of a successful write.
     fn record_provisional(&mut self, filter: impl Fn(&ProvisionalResult, bool) -> bool) {
         for result in std::mem::take(&mut self.provisional) {
@@ -323,6 +360,14 @@ impl Run {
     /// Returns an error if the request must not get a result, because a step has no response in this run.
     pub(super) fn check_complete(&self) -> Result<(), Status> {
         self.check_not_failed()?;
+        self.check_answered()
+    }
+
+    /// Returns an error if not even a final error may end the request, because the outcome of a step is not known.
+    pub(super) fn check_answered(&self) -> Result<(), Status> {
+        if !self.has_only_answered_failures {
+            self.check_not_failed()?;
+        }
         if self.replay.has_open_steps() {
             return Err(statuses::request_incomplete("the method has not awaited each step that it began"));
         }
@@ -347,7 +392,7 @@ impl Run {
     }
 
     /// Returns the first step whose error of this kind is provisional, if another step may have taken effect.
-    pub(super) fn error_after_effect(&self, kind: ResponseKind) -> Option<&StepError> {
+    pub(super) fn error_after_effect(&self, kind: ResponseKind) -> Option<&StepCause> {
         self.provisional_errors(kind).find(|error| self.has_effect_besides(error.step))
     }
 
@@ -358,7 +403,7 @@ impl Run {
         self.last_reached.is_some_and(|step| self.errors.contains_key(&step) && !is_passing(step))
     }
 
-    fn provisional_errors(&self, kind: ResponseKind) -> impl Iterator<Item = &StepError> {
+    fn provisional_errors(&self, kind: ResponseKind) -> impl Iterator<Item = &StepCause> {
         let calls =
             self.provisional.iter().filter(move |result| result.kind == kind).map(|result| result.call);
         calls.filter_map(|call| self.errors.get(&call.step))
@@ -369,7 +414,7 @@ impl Run {
     }
 
     /// Returns the step at which the run has stopped.
-    pub(super) fn cause(&self) -> Option<&StepError> {
+    pub(super) fn cause(&self) -> Option<&StepCause> {
         let failure = self.failure.as_ref().map(|(error, _)| error);
         failure
             .or_else(|| self.provisional_errors(ResponseKind::AppError).next())

@@ -1,5 +1,7 @@
 //! The errors of requests whose steps have not completed.
 
+use std::time::Duration;
+
 use crate::base::{Code, Executed, Reason, Status};
 
 /// The error for a request with steps that a retry continues.
@@ -20,6 +22,20 @@ pub(super) fn step_failed(name: &str, problem: &str) -> Status {
 
 pub(super) fn passing_error(name: &str) -> Status {
     request_incomplete(&format!("step {name:?} has returned an error (see the log of the worker)"))
+}
+
+/// The error for a step of `Context::run_step` whose function has returned an error that its next run need not get.
+pub(super) fn unstored_error(name: &str) -> Status {
+    request_incomplete(&format!(
+        "step {name:?} has returned an error (see the log of the worker; if it is final, end the request with \
+         `Context::final_error`, or return it inside `Ok` to continue)"
+    ))
+}
+
+pub(super) fn timed_out(name: &str, timeout: Duration) -> Status {
+    request_incomplete(&format!(
+        "step {name:?} has no value after {timeout:?} (limit: `Context::run_step_within`)"
+    ))
 }
 
 /// The cause for an error that the method of a step has marked as not executed. Earlier steps of the request can have run.
