@@ -291,7 +291,13 @@ impl App {
     ///
     /// See [`run`](Self::run).
     pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<DrainReport, StartError> {
-        if let Err(error) = self.complete_server() {
+        let mut completed = self.complete_server();
+        if completed.is_ok()
+            && let Some(prepared) = self.worker.as_ref().map(|worker| worker.server.prepare_store())
+        {
+            completed = prepared.await.map_err(StartError::Server);
+        }
+        if let Err(error) = completed {
             self.parts.close().await;
             return Err(error);
         }

@@ -301,6 +301,9 @@ impl AppBuilder {
             store::warn_if_shared(&*store, &cluster).await;
         }
         let node = node.http(&http).join().await?;
+        if self.has_quorum_gate {
+            node.gate_durable_requests();
+        }
         if let Some(security) = self.security.as_ref().filter(|_| node.has_gossip()) {
             discovery::accept_lookups(&server, &node, security);
         }

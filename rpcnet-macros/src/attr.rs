@@ -31,6 +31,7 @@ pub(crate) struct MethodOptions {
     pub(crate) read: Option<Path>,
     pub(crate) idempotent: Option<Path>,
     pub(crate) keyed: Option<Path>,
+    pub(crate) durable: Option<Path>,
     pub(crate) blocking: Option<Path>,
     pub(crate) no_cancel: Option<Path>,
     pub(crate) hedge: Option<Path>,
@@ -64,6 +65,7 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "read",
         "idempotent",
         "keyed",
+        "durable",
         "on_unknown",
         "timeout",
         "rename",
@@ -77,8 +79,8 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "cursor",
         "route",
     ],
-    usage: "`read`, `idempotent`, `keyed`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, `rename = \"…\"`, \
-           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`, `resume = \"…\"`, \
+    usage: "`read`, `idempotent`, `keyed`, `durable`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, \
+           `rename = \"…\"`, `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`, `resume = \"…\"`, \
            `cursor = \"…\"`, `route = \"…\"`",
 };
 
@@ -123,6 +125,7 @@ impl MethodOptions {
                     set_once(&mut self.idempotent, parse_flag(&meta, errors), &meta, errors);
                 }
                 Some("keyed") => set_once(&mut self.keyed, parse_flag(&meta, errors), &meta, errors),
+                Some("durable") => set_once(&mut self.durable, parse_flag(&meta, errors), &meta, errors),
                 Some("on_unknown") => {
                     set_once(&mut self.on_unknown, parse_on_unknown(&meta, errors), &meta, errors);
                 }

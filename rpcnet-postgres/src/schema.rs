@@ -1,9 +1,14 @@
 //! Creates and upgrades the tables in the schema `rpcnet`, or in that of a namespace.
 
+use std::time::Duration;
+
 use rpcnet::workspace::namespace_name;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
-use crate::error::DatabaseError;
+use crate::{connections::Connections, error::DatabaseError};
+
+/// Other processes can be creating the schema at the same time.
+pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The advisory lock that serializes concurrent upgrades: "rpcnet" in ASCII.
 const UPGRADE_LOCK: i64 = 0x7270_636e_6574;
@@ -74,6 +79,32 @@ END IF;
         }
     }
 
+    /// Like [`install`](Self::install), for a store that is open, and therefore has the table `versions`.
+    pub(crate) async fn install_further_part(
+        &self,
+        connections: &Connections,
+        schema: &str,
+        timeout: Duration,
+    ) -> Result<(), DatabaseError> {
+        let supported = self.steps.len() as i32;
+        let read_version = self.version_sql(schema);
+
+        let mut found: i32 = connections.run(&read_version, timeout).await?.try_get(0)?;
+        if found < supported {
+            let statements = format!("{} {read_version}", self.script(schema));
+            found = connections.run(&statements, timeout.max(INSTALL_TIMEOUT)).await?.try_get(0)?;
+        }
+
+        if found > supported {
+            return Err(DatabaseError::NewerSchema { part: self.part, found, supported });
+        }
+        Ok(())
+    }
+
+    fn version_sql(&self, schema: &str) -> String {
+        format!("SELECT coalesce(max(version), 0) FROM {schema}.versions WHERE part = '{}'", self.part)
+    }
+
     async fn installed_version(
         &self,
         connection: &mut PgConnection,
@@ -86,9 +117,7 @@ END IF;
             return Ok(0);
         }
 
-        let version =
-            format!("SELECT coalesce(max(version), 0) FROM {schema}.versions WHERE part = '{}'", self.part);
-        Ok(connection.fetch_one(AssertSqlSafe(version)).await?.try_get(0)?)
+        Ok(connection.fetch_one(AssertSqlSafe(self.version_sql(schema))).await?.try_get(0)?)
     }
 }
 

@@ -72,6 +72,16 @@ pub use crate::server::{
 #[cfg(feature = "__store_url")]
 pub use crate::idempotency::{Batch, Batches, StoreUrl, namespace_name, warn_about_other_window};
 
+// Durable methods. `rpcnet-postgres` and the testkit of `rpcnet-cluster` store their open requests, and the
+// node of a worker decides whether it continues them.
+pub use crate::{
+    idempotency::{
+        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, MemoryRecords, NextRun, OpenRequest,
+        RunHistory,
+    },
+    server::keyed::node::DurableHost,
+};
+
 // Telemetry. `rpcnet-cluster` creates a span per call and per attempt, and reports the errors of a server in
 // the status of its node.
 pub use crate::telemetry::{

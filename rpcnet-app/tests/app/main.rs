@@ -7,6 +7,7 @@ mod callers;
 mod certificates;
 mod components;
 mod deployments;
+mod durable;
 mod environment;
 mod errors;
 mod gossip_keys;

@@ -15,6 +15,7 @@ mod counters;
 mod datagram_port;
 mod drain;
 mod driver;
+mod durable_host;
 mod event_log;
 mod events;
 mod gossip_encryption;

@@ -69,10 +69,18 @@ impl ClusterMembership {
     /// # }
     /// ```
     pub fn quorum_gate(&self) -> AuthorizeLayer {
+        self.gate_durable_requests();
+
         let publisher = Arc::clone(&self.inner.publisher);
         AuthorizeLayer::new(move |call| {
             if needs_quorum(call) { check_quorum(publisher.quorum_at(now())) } else { Ok(()) }
         })
+    }
+
+    /// Lets the server of this node continue the requests of durable methods only while it holds the quorum. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn gate_durable_requests(&self) {
+        self.inner.publisher.has_quorum_gate.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Creates the layer of [`quorum_gate`](Self::quorum_gate) for a node that starts before the server serves. For `rpcnet-app`.

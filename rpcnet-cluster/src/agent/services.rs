@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use rpcnet::Server;
 
-use super::{ClusterMembership, drain::DRAINING_VALUE, presence::LocalNode};
+use super::{ClusterMembership, drain::DRAINING_VALUE, durable_host::NodeAsHost, presence::LocalNode};
 use crate::{
     base::{DRAINING_TAG, SERVICES_TAG, VERSION_TAG},
     membership::{TAGS_BYTES_MAX, tags_bytes},
@@ -52,8 +52,10 @@ impl ClusterMembership {
     }
 
     /// Lets clients with a list of addresses find out that other clients know this server by the id of its node. The
-    /// server also learns when the node was absent.
+    /// server also learns when the node was absent, and when it may continue durable requests.
     pub(super) fn announce_to_clients_of(&self, server: &Server) {
+        server.worker_settings().durable_host.get_or_insert(Arc::new(NodeAsHost::new(self)));
+
         if self.has_gossip() {
             let presence = Arc::clone(&self.inner.publisher.presence);
             let node = LocalNode { id: self.local_node_id(), presence };

@@ -1,7 +1,7 @@
 //! Shares the current view, the events and the quorum with the node's handles, so that they can be read without the driver.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
@@ -29,6 +29,8 @@ pub(super) struct ViewPublisher {
     quorum: watch::Sender<Quorum>,
     /// When the quorum expires. Separate from `quorum`, so that a renewal does not wake the receivers.
     quorum_expires_at: Mutex<Option<Instant>>,
+    /// Whether a server of the node rejects writes without the quorum.
+    pub(super) has_quorum_gate: AtomicBool,
     pub(super) presence: Arc<RwLock<Presence>>,
     /// The minority and the majority of the current network partition.
     partition: Mutex<Option<[Vec<NodeId>; 2]>>,
@@ -40,6 +42,7 @@ impl ViewPublisher {
             view: PublishedView::new(VisibleNodes::new()),
             quorum: watch::Sender::new(Quorum::default()),
             quorum_expires_at: Mutex::default(),
+            has_quorum_gate: AtomicBool::new(false),
             presence: Arc::default(),
             partition: Mutex::default(),
         }

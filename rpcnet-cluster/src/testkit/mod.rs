@@ -49,7 +49,6 @@ mod app_host;
 mod event_recorder;
 mod lease_store;
 mod node;
-mod record_table;
 mod seeded_runs;
 mod store;
 #[cfg(test)]

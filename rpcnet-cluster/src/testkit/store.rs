@@ -15,15 +15,13 @@ use rpcnet::{
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
     transport::memory::MemoryHost,
+    workspace::{Demand, DurableStore, MemoryRecords, NextRun, OpenRequest},
 };
 use serde::Serialize;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::{
-    TestCluster,
-    record_table::{LEASE, RecordTable},
-};
+use super::TestCluster;
 
 /// The host of all stores. The nodes are in `10.0.0.0/16`.
 const STORE_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 2));
@@ -60,7 +58,7 @@ pub struct TestStore {
 
 #[derive(Debug)]
 struct Database {
-    table: RecordTable,
+    table: MemoryRecords,
     latency: Duration,
     is_stopped: bool,
 }
@@ -68,7 +66,11 @@ struct Database {
 impl TestStore {
     /// Creates a further store beside [`TestCluster::store`], for example for another service. Clients tell stores apart by their names.
     pub fn new(name: &str) -> Self {
-        let database = Database { table: RecordTable::new(), latency: LATENCY_DEFAULT, is_stopped: false };
+        let database = Database {
+            table: MemoryRecords::new(MemoryRecords::LEASE),
+            latency: LATENCY_DEFAULT,
+            is_stopped: false,
+        };
         let secret = Uuid::new_v5(&Uuid::nil(), name.as_bytes());
         Self { database: Arc::new(Mutex::new(database)), secret, is_shared: true, host: None }
     }
@@ -121,7 +123,12 @@ impl TestStore {
 
     /// Returns the number of records, including those of running requests and of steps. A request with steps has two.
     pub fn record_count(&self) -> usize {
-        self.database.lock().table.len()
+        self.database.lock().table.count()
+    }
+
+    /// Returns the number of requests of durable methods that have started a step, and have no result yet.
+    pub fn open_requests(&self) -> usize {
+        self.database.lock().table.open_count()
     }
 
     /// Records the response `Ok(response)` of the current call, as `PostgresStore::commit` does in the transaction of a handler. Change the
@@ -143,7 +150,7 @@ impl TestStore {
     /// Runs an operation after the latency, unless a fault prevents it.
     fn run<'a, T>(
         &'a self,
-        operation: impl FnOnce(&mut RecordTable) -> Result<T, StoreError> + Send + 'a,
+        operation: impl FnOnce(&mut MemoryRecords) -> Result<T, StoreError> + Send + 'a,
     ) -> StoreFuture<'a, T> {
         let unavailable = |cause| Err(StoreError::unavailable(io::Error::other(cause)));
 
@@ -196,12 +203,16 @@ impl RecordStore for TestStore {
         Some(self)
     }
 
+    fn durable_requests(&self) -> Option<&dyn DurableStore> {
+        Some(self)
+    }
+
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
         self.run(move |table| table.renew(record, fence))
     }
 
     fn renew_interval(&self) -> Option<Duration> {
-        self.is_shared.then_some(LEASE / 3)
+        self.is_shared.then_some(MemoryRecords::LEASE / 3)
     }
 
     fn check_health(&self) -> StoreFuture<'_, ()> {
@@ -223,10 +234,31 @@ impl JournalStore for TestStore {
     }
 
     fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        self.run(move |table| Ok(table.find(record).map(|record| record.journal.clone()).unwrap_or_default()))
+        self.run(move |table| Ok(table.read_journal(record)))
     }
 
     fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
-        self.run(|table| Ok(table.lost_at.map(|time| time.elapsed())))
+        self.run(|table| Ok(table.time_since_loss()))
+    }
+}
+
+impl DurableStore for TestStore {
+    fn prepare(&self) -> StoreFuture<'_, ()> {
+        self.run(|_| Ok(()))
+    }
+
+    fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
+        self.run(move |table| Ok(table.find_open(record)))
+    }
+
+    fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {
+        self.run(|table| Ok(table.take_due(cluster, demands)))
+    }
+
+    fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()> {
+        self.run(move |table| {
+            table.schedule(record, next);
+            Ok(())
+        })
     }
 }

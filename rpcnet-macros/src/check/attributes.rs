@@ -11,6 +11,7 @@ pub(super) fn check(method: &mut Method, errors: &mut Errors) {
     check_idempotency(method, errors);
     check_keyed_streams(method, errors);
     check_on_unknown(method, errors);
+    check_durable(method, errors);
     check_blocking(method, errors);
     check_hedge(method, errors);
     check_no_backup(method, errors);
@@ -69,6 +70,27 @@ fn check_on_unknown(method: &Method, errors: &mut Errors) {
         let message = "`on_unknown` requires a keyed method: add `keyed` or the parameter `request_id: Uuid`, or write \
                        `idempotent` instead if the method can safely run twice";
         errors.report(on_unknown, message);
+    }
+}
+
+/// Any worker continues a durable request, and its caller needs the id to get the result.
+fn check_durable(method: &Method, errors: &mut Errors) {
+    let Some(durable) = &method.options.durable else { return };
+
+    if method.parameter(ParameterRole::RequestId).is_none() {
+        let message = "`durable` requires the parameter `request_id: Uuid`, with which a caller gets the result later: add it";
+        errors.report(durable, message);
+    }
+    if let Some(route) = &method.options.route {
+        errors.report(
+            route,
+            "a durable method cannot have a `route`: any worker continues its requests; remove `route`",
+        );
+    }
+    if let Some(blocking) = &method.options.blocking {
+        let message = "a durable method cannot be `blocking`: its steps are asynchronous; remove `blocking`, and call \
+                       `spawn_blocking` in a step";
+        errors.report(blocking, message);
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::{PostgresSettings, database::Database};
+use super::{PostgresSettings, database::Database, requests::PIN};
 use crate::{
     connections::last_row,
     error::DatabaseError,
@@ -42,6 +42,7 @@ pub(super) struct ClaimArguments {
     token: i64,
     takes_over: bool,
     permits_rerun: bool,
+    is_durable: bool,
 }
 
 /// Selects whether the transaction of a retry keeps a record that it has created.
@@ -67,6 +68,7 @@ impl ClaimArguments {
             token,
             takes_over: claim.rerun_on_unknown && !claim.defers_takeover,
             permits_rerun: claim.rerun_on_unknown,
+            is_durable: claim.is_durable,
         }
     }
 
@@ -104,10 +106,11 @@ impl Claims {
             "WITH claimed AS ({}), \
              timed AS (SELECT *, {NOW_MICROS} AS now_micros FROM claimed) \
              SELECT *, {is_kept} AS is_kept, CASE WHEN result = 'run' AND NOT ({is_kept}) \
-                 THEN {schema}.release(ARRAY[{}]::uuid[], ARRAY[{}]::bigint[]) IS NULL END FROM timed",
+                 THEN {schema}.release(ARRAY[{}]::uuid[], ARRAY[{}]::bigint[]) IS NULL END FROM timed{}",
             self.query(&[claim], has_failed_over),
             uuid(claim.record.to_bits()),
             claim.token,
+            self.pin_sql(&[claim]),
         );
         connections.run_tracked(&query, *timeout, may_have_run).await.and_then(last_row)
     }
@@ -167,7 +170,7 @@ impl Claims {
     ) -> Result<Vec<PgRow>, DatabaseError> {
         let Database { connections, timeout, .. } = &self.database;
 
-        let mut query = self.query(claims, "false");
+        let mut query = self.query(claims, "false") + &self.pin_sql(claims);
         if claims.len() > 1 {
             // The last statement has no such timeout. If that expired just before the commit, it would end the wait for the standby.
             let millis = (*timeout / BATCH_TIMEOUT_DIVISOR).as_millis().max(1);
@@ -176,6 +179,25 @@ impl Claims {
             );
         }
         connections.run_tracked(&query, *timeout, may_have_run).await
+    }
+
+    /// Returns the further statement that pins the records which the claims of durable requests have got. It has no rows.
+    ///
+    /// A later update of the record would fail the commit of a handler whose transaction has begun under REPEATABLE READ.
+    fn pin_sql(&self, claims: &[ClaimArguments]) -> String {
+        let durable = claims.iter().filter(|claim| claim.is_durable);
+        let ids = Vec::from_iter(durable.clone().map(|claim| uuid(claim.record.to_bits())));
+        if ids.is_empty() {
+            return String::new();
+        }
+
+        let tokens = Vec::from_iter(durable.map(|claim| claim.token));
+        format!(
+            "; UPDATE {}.records SET check_at = {PIN} \
+             WHERE id = ANY (ARRAY[{}]::uuid[]) AND token = ANY (ARRAY{tokens:?}::bigint[]) AND state = 'running'",
+            self.database.schema,
+            ids.join(", "),
+        )
     }
 
     /// Returns the query that has one row per claim.

@@ -14,7 +14,11 @@
 use rpcnet::store::{JournalEntry, RecordId, StoreError};
 use sqlx::Row;
 
-use super::{database::Database, losses::last_loss_sql};
+use super::{
+    database::Database,
+    losses::last_loss_sql,
+    requests::{IS_PINNED, Requests},
+};
 use crate::{
     error::DatabaseError,
     sql::{NOW_MICROS, bytea, uuid},
@@ -29,7 +33,11 @@ const CLEAN_UP_BATCH: i64 = 500;
 const BELONGS: &str = "r.id = j.fingerprint AND r.fingerprint = j.value_fingerprint AND r.state <> 'responded' \
     AND (r.is_rerun OR r.fence = j.fence)";
 
-pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(), StoreError> {
+pub(super) async fn write(
+    database: &Database,
+    requests: &Requests,
+    entry: &JournalEntry,
+) -> Result<(), StoreError> {
     let schema = &database.schema;
     let JournalEntry { record, fence, index, .. } = *entry;
     let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
@@ -47,10 +55,20 @@ pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(
         )
     });
 
+    // A worker can have been paused until its record has lost its pin. Its request would then be open, and expire.
+    let (is_pinned, opened) = match &entry.opens {
+        Some(request) => {
+            requests.install().await?;
+            (IS_PINNED, requests.open_sql(request))
+        }
+        None => ("true", String::new()),
+    };
+
     // The lock keeps a rerun from starting before it can read the entry. In a first run, other entries are those of a removed record.
     let statements = format!(
         "SET LOCAL lock_timeout = '500ms'; \
-         WITH held AS (SELECT * FROM {schema}.records WHERE id = {} AND fence = {fence} AND state <> 'responded' FOR SHARE), \
+         WITH held AS (SELECT * FROM {schema}.records WHERE id = {} AND fence = {fence} AND state <> 'responded' AND {is_pinned} \
+             FOR SHARE), \
          stale AS (DELETE FROM {schema}.records j USING held \
              WHERE j.id > {id} AND j.id <= {last_id} AND j.state = 'journal' AND j.fence <> held.fence \
              AND (NOT held.is_rerun OR j.value_fingerprint <> held.fingerprint)), \
@@ -59,7 +77,7 @@ pub(super) async fn write(database: &Database, entry: &JournalEntry) -> Result<(
              ON CONFLICT (id) DO UPDATE \
              SET value_fingerprint = excluded.value_fingerprint, fence = excluded.fence, token = excluded.token, \
              response = excluded.response) \
-         {rollback_record} SELECT EXISTS (SELECT FROM held)",
+         {rollback_record} {opened} SELECT EXISTS (SELECT FROM held)",
         uuid(record.to_bits()),
         bytea(Some(&entry.bytes)),
     );

@@ -10,6 +10,7 @@ mod losses;
 mod lost_claims;
 mod records;
 mod renewals;
+mod requests;
 mod settings;
 
 use std::{
@@ -19,12 +20,12 @@ use std::{
 };
 
 use rpcnet::{
-    Context,
+    Context, StepError,
     store::{
         Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
-    workspace::{LastingFault, StoreUrl},
+    workspace::{Demand, DurableStore, LastingFault, NextRun, OpenRequest, StoreUrl},
 };
 use serde::Serialize;
 use sqlx::{PgPool, Postgres, Transaction};
@@ -146,6 +147,33 @@ impl PostgresStore {
         Ok(SCHEMA.script(&schema_name(Some(namespace)).map_err(open_error)?))
     }
 
+    /// Returns the SQL that creates or upgrades the further table of methods with `#[rpc(durable)]`, for your migration tool. Run it
+    /// after that of [`schema`](Self::schema), or of [`namespace_schema`](Self::namespace_schema) with the same `namespace`.
+    ///
+    /// A server with such a method runs it itself if the table is missing. Other servers never use the table.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Open`] if the namespace is invalid.
+    pub fn durable_schema(namespace: Option<&str>) -> Result<String, StoreError> {
+        Ok(requests::SCHEMA.script(&schema_name(namespace).map_err(open_error)?))
+    }
+
+    /// Like [`commit`](Self::commit), but returns its errors in the type of the handler. The conversion from [`StepError`] that the
+    /// steps of the handler need is enough, so the crate with that type need not depend on this one.
+    ///
+    /// # Errors
+    ///
+    /// Returns the `Err` in `result` after it was committed, or the [`CommitError`] as [`StepError::Failed`].
+    pub async fn complete<T: Serialize, E: Serialize + From<StepError<CommitError>> + 'static>(
+        &self,
+        context: &Context,
+        transaction: Transaction<'static, Postgres>,
+        result: Result<T, E>,
+    ) -> Result<T, E> {
+        self.commit(context, transaction, result).await.map_err(StepError::Failed)?
+    }
+
     /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
     /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`, unless a rerun has not
     /// come as far as the [steps](Context::step) of an earlier run.
@@ -257,6 +285,10 @@ impl RecordStore for PostgresStore {
         Some(self)
     }
 
+    fn durable_requests(&self) -> Option<&dyn DurableStore> {
+        Some(self)
+    }
+
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
         Box::pin(self.records.renewals.renew(record, fence))
     }
@@ -289,7 +321,7 @@ impl RecordStore for PostgresStore {
 
 impl JournalStore for PostgresStore {
     fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
-        Box::pin(journal::write(&self.records.database, entry))
+        Box::pin(journal::write(&self.records.database, &self.records.requests, entry))
     }
 
     fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
@@ -307,6 +339,31 @@ impl JournalStore for PostgresStore {
             let has_failed_over = self.records.has_failed_over_sql();
             Ok(Some(journal::has_loss_since_write(&self.records.database, record, &has_failed_over).await?))
         })
+    }
+}
+
+impl DurableStore for PostgresStore {
+    fn prepare(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async {
+            self.records.requests.install().await.map_err(|error| {
+                open_error(format_args!(
+                    "cannot create the table `requests`: {error}; if this user may not create tables, run the SQL of \
+                     `PostgresStore::durable_schema`"
+                ))
+            })
+        })
+    }
+
+    fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
+        Box::pin(async move { Ok(self.records.requests.find_open(record).await?) })
+    }
+
+    fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {
+        Box::pin(async { Ok(self.records.requests.take_due(cluster, demands).await?) })
+    }
+
+    fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()> {
+        Box::pin(async move { Ok(self.records.requests.schedule(record, next).await?) })
     }
 }
 

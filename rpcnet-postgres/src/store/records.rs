@@ -17,18 +17,17 @@ use super::{
     journal, losses,
     lost_claims::LostClaims,
     renewals::Renewals,
+    requests::Requests,
 };
 use crate::{
     connections::{Connections, Target, check_writable},
     error::{DatabaseError, within},
-    schema::Schema,
+    schema::{INSTALL_TIMEOUT, Schema},
     sql::{bytea, uuid},
 };
 
 pub(super) const SCHEMA: Schema = Schema { part: "records", steps: &[include_str!("v1.sql")] };
 
-/// Other processes can be creating the schema at the same time.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time between two claims of a request that is running in another process.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The rows per transaction of the expiry, which takes some milliseconds then.
@@ -39,6 +38,7 @@ pub(super) struct Records {
     pub(super) secret: u128,
     pub(super) database: Database,
     pub(super) renewals: Renewals,
+    pub(super) requests: Requests,
     claims: Arc<Claims>,
     timeline: Option<Timeline>,
     lost_claims: LostClaims,
@@ -70,6 +70,7 @@ impl Records {
             secret,
             claims: Claims::new(database.clone(), settings, secret),
             renewals: Renewals::start(database.clone(), settings.lease),
+            requests: Requests::new(database.clone(), settings.lease),
             timeline: None,
             database,
             lost_claims: LostClaims::default(),

@@ -7,6 +7,7 @@ mod bank;
 mod batches;
 mod commit;
 mod connect;
+mod durable;
 mod format;
 mod leases;
 #[path = "../../../rpcnet-cluster/src/test_support/log.rs"]

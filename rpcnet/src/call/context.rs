@@ -170,6 +170,13 @@ impl Context {
         }
     }
 
+    /// Returns a copy for the handler of a durable method. Like a run without a caller, it has no metadata and is never cancelled.
+    pub(crate) fn fork_without_metadata(&self) -> Self {
+        let mut fork = self.fork(None);
+        Arc::get_mut(&mut fork.inner).expect("a new fork has no clones").head.metadata = None;
+        fork
+    }
+
     /// Removes the deadline from this value and its later clones.
     pub(crate) fn ignore_deadline(&mut self) {
         self.ignores_deadline = true;
@@ -439,7 +446,17 @@ impl Context {
     }
 
     /// Returns the metadata that the client sent with the call.
+    ///
+    /// In the handler of a durable method, it is empty, and reading it logs a warning: no later run could have it.
     pub fn metadata(&self) -> &Metadata {
+        if let Some(request) = self.running_request() {
+            request.handle_metadata_read();
+        }
+        self.sent_metadata()
+    }
+
+    /// Like [`metadata`](Self::metadata), without its warning.
+    pub(crate) fn sent_metadata(&self) -> &Metadata {
         self.inner.head.metadata.as_deref().unwrap_or(&EMPTY_METADATA)
     }
 
@@ -453,7 +470,10 @@ impl Context {
     /// Returns [`trace`](Self::trace) with its `tracestate`.
     pub(crate) fn trace_parent(&self) -> Option<TraceParent> {
         let context = self.trace()?;
-        Some(TraceParent { context, state: self.metadata().get(TRACE_STATE).and_then(parse_trace_state) })
+        Some(TraceParent {
+            context,
+            state: self.sent_metadata().get(TRACE_STATE).and_then(parse_trace_state),
+        })
     }
 
     /// Replaces the trace of a context that was just forked.
@@ -565,9 +585,9 @@ impl Context {
     #[inline]
     pub(crate) fn enter<T>(&self, run: impl FnOnce() -> T) -> T {
         #[cfg(feature = "otel")]
-        let _trace = self
-            .trace()
-            .and_then(|trace| crate::base::otel::continue_trace(trace, self.metadata().get(TRACE_STATE)));
+        let _trace = self.trace().and_then(|trace| {
+            crate::base::otel::continue_trace(trace, self.sent_metadata().get(TRACE_STATE))
+        });
         CURRENT.sync_scope(self.clone(), run)
     }
 }

@@ -20,6 +20,9 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Returns the `ClaimedRecord` of a request whose record is in a store.
     fn store_record(&self) -> Option<&dyn Any>;
 
+    /// Warns if the handler cannot have the metadata of its call.
+    fn handle_metadata_read(&self) {}
+
     /// Returns an error if a success must not end the request now.
     fn check_complete(&self) -> Result<(), Status> {
         Ok(())

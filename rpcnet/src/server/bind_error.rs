@@ -2,7 +2,10 @@
 
 use std::io;
 
-use crate::transport::{Address, InvalidIdentityPattern};
+use crate::{
+    idempotency::store::StoreError,
+    transport::{Address, InvalidIdentityPattern},
+};
 
 /// The error of [`ServerBuilder::bind`](crate::ServerBuilder::bind), and of the methods that add services and access rules to a
 /// [`Server`](crate::Server).
@@ -71,6 +74,24 @@ pub enum BindError {
         methods: String,
         /// The methods of the server.
         available: String,
+    },
+    /// A method has `#[rpc(durable)]`, and the [store](crate::store) cannot keep its open requests.
+    #[error(
+        "{method} is durable, and the store `{store}` cannot keep its open requests; use PostgreSQL, or for development no store"
+    )]
+    #[non_exhaustive]
+    StoreNotDurable {
+        /// The name of the method.
+        method: String,
+        /// The [kind](crate::store::RecordStore::kind) of the store.
+        store: &'static str,
+    },
+    /// The store cannot create or read the table for the requests of durable methods.
+    #[error("cannot serve durable methods: {cause}")]
+    #[non_exhaustive]
+    DurableStore {
+        /// The error of the store. It is part of the message.
+        cause: StoreError,
     },
 }
 

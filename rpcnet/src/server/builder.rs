@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::layers::{RouterService, ServerRequest};
 use super::{
     bind_error::{BindError, DuplicateMethod},
+    keyed::durable::{check_store, prepare_store},
     listen::open_ports::{OpenPort, PortKind},
     local::in_process::InProcessChannel,
     routing::{
@@ -470,11 +471,12 @@ impl ServerBuilder {
     ///
     /// # Errors
     ///
-    /// Returns an error if the server cannot listen on the address, if two methods have the same id, or if an access rule
-    /// ([`allow`](Self::allow)) is invalid.
+    /// Returns an error if the server cannot listen on the address, if two methods have the same id, if an access rule
+    /// ([`allow`](Self::allow)) is invalid, or if the store cannot keep the requests of a durable method.
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
         let (mut router, mut settings, transport) = self.finish()?;
+        prepare_store(&router, settings.store.as_ref()).await?;
 
         let listener = match address.check_form() {
             Ok(()) => transport.listen(&address).await,
@@ -518,6 +520,9 @@ impl ServerBuilder {
         }
         for methods in &self.without_automatic_limit {
             settings.method_limits.turn_automatic_limit_off(&router, methods)?;
+        }
+        if let Some(route) = router.durable_routes().next() {
+            check_store(settings.store.as_deref(), &route.name)?;
         }
         Ok((router, settings, self.transport))
     }

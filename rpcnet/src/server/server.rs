@@ -10,6 +10,7 @@ use super::{
     bind_error::BindError,
     defaults,
     handle::ServerHandle,
+    keyed::durable::{check_store, prepare_store},
     listen::{accept::AcceptLoop, open_ports::OpenPort, starting::StartingListener},
     routing::{
         access::AccessRule, handler::untyped_handler, router::Router, self_check::warn_about_settings,
@@ -97,8 +98,11 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// Returns an error if one of its methods has the same id as a method of the server.
+    /// Returns an error if one of its methods has the same id as a method of the server, or is durable and needs another store.
     pub fn service(&mut self, service: impl Service) -> Result<(), BindError> {
+        if let Some(method) = service.descriptor().methods.iter().find(|method| method.durable) {
+            check_store(self.settings.store.as_deref(), method.path)?;
+        }
         Ok(self.router.add_service(service)?)
     }
 
@@ -173,6 +177,13 @@ impl Server {
         service: impl Service,
     ) -> Result<(), BindError> {
         Ok(self.router.add_built_in(name, name_in_layers, service)?)
+    }
+
+    /// Creates the table for the requests of durable methods, if the server has any. For `rpcnet-app`, which adds its services after
+    /// `bind`.
+    #[doc(hidden)]
+    pub fn prepare_store(&self) -> impl Future<Output = Result<(), BindError>> + Send + use<> {
+        prepare_store(&self.router, self.settings.store.as_ref())
     }
 
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.

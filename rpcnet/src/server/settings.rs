@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::{
-    admission::Admission, call::gateways::TrustedGateways, defaults, keyed::node::ServerNode,
+    admission::Admission,
+    call::gateways::TrustedGateways,
+    defaults,
+    keyed::node::{DurableHost, ServerNode},
     routing::method_limits::MethodLimits,
 };
 use crate::{
@@ -25,6 +28,7 @@ pub(crate) struct ServerSettings {
     pub(crate) keyed_gauge: KeyedCallMonitor,
     pub(crate) gateways: TrustedGateways,
     pub(crate) node: Option<Arc<dyn ServerNode>>,
+    pub(crate) durable_host: Option<Arc<dyn DurableHost>>,
     pub(crate) connections_max: usize,
     /// Lowers the total of `connections_max`, but not the share of one network: all clients can come through one proxy.
     pub(crate) files_max: usize,
@@ -53,6 +57,7 @@ impl Default for ServerSettings {
             keyed_gauge: KeyedCallMonitor::default(),
             gateways: TrustedGateways::default(),
             node: None,
+            durable_host: None,
             connections_max: defaults::CONNECTIONS_MAX,
             files_max: usize::MAX,
             concurrent_calls_max: defaults::CONCURRENT_CALLS_MAX,

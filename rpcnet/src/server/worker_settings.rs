@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     call::gateways::OtherWorkers,
-    keyed::node::ServerNode,
+    keyed::node::{DurableHost, ServerNode},
     routing::{access::AnonymousCalls, method_limits::LimitOverride, router::Router},
     settings::ServerSettings,
 };
@@ -17,6 +17,8 @@ use super::{
 pub struct WorkerSettings {
     /// The node of the server.
     pub node: Option<Arc<dyn ServerNode>>,
+    /// The same node, also if it has no gossip.
+    pub durable_host: Option<Arc<dyn DurableHost>>,
     /// The name with which the errors of the server appear in the logs of its clients.
     pub name: Option<String>,
     /// The limits of the operator, which replace those of the program. `None` if the process ignores their variable.
@@ -35,6 +37,7 @@ impl WorkerSettings {
     /// Passes each setting to the part that uses it. The router must have all its methods.
     pub(super) fn apply(self, router: &mut Router, settings: &mut ServerSettings) {
         settings.node = self.node;
+        settings.durable_host = self.durable_host;
         router.worker = self.name;
 
         if let Some(entries) = &self.limit_overrides {

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "__store_url")]
 pub(super) mod batches;
+pub(super) mod memory;
 #[cfg(feature = "redb")]
 pub(super) mod redb;
 #[cfg(feature = "redis")]

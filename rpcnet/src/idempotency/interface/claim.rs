@@ -44,6 +44,10 @@ pub struct Claim {
     /// Whether the request is a [step](crate::Context::step). A full store with journals should accept some further steps, because their
     /// requests hold its room until they have finished.
     pub is_step: bool,
+    /// Whether the method is durable, so that the record must not expire while its request is open. Only a store with such requests
+    /// gets this.
+    #[doc(hidden)]
+    pub is_durable: bool,
 }
 
 impl Claim {

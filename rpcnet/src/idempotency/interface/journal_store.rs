@@ -1,8 +1,8 @@
 //! The part of a store that keeps the journals of steps.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use super::claim::Claim;
+use super::{claim::Claim, durable_store::DurableRequest};
 use crate::idempotency::values::{RecordId, StoreFuture, StoredResponse};
 
 /// Stores the journals from which reruns replay their [steps](crate::Context::step).
@@ -67,4 +67,7 @@ pub struct JournalEntry {
     ///
     /// Release 0.2.3 reads no journals. It finds the age of the request in this record, and could otherwise repeat a step.
     pub rollback_record: Option<(Claim, StoredResponse)>,
+    /// A durable request that the same transaction must store as open, unless it is. Only a store with such requests gets one.
+    #[doc(hidden)]
+    pub opens: Option<Arc<DurableRequest>>,
 }

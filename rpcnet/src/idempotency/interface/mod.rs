@@ -2,6 +2,7 @@
 
 mod claim;
 mod claimed_record;
+mod durable_store;
 mod journal_store;
 mod record_store;
 
@@ -10,6 +11,9 @@ pub(super) use self::record_store::FINISH_TIMEOUT_DEFAULT;
 pub use self::{
     claim::{Claim, ClaimResult, RecordState},
     claimed_record::ClaimedRecord,
+    durable_store::{
+        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, NextRun, OpenRequest, RunHistory,
+    },
     journal_store::{JournalEntry, JournalStore},
     record_store::RecordStore,
 };

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use super::{
     claim::{Claim, ClaimResult, RecordState},
+    durable_store::DurableStore,
     journal_store::JournalStore,
 };
 use crate::idempotency::values::{KeyedCallStats, RecordId, RequestOutcome, StoreFuture};
@@ -84,6 +85,12 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     /// Returns the journals of the store. With the default, `None`, a rerun on another server must ask the service of each
     /// [step](crate::Context::step) again, and fails if one has no record left.
     fn journals(&self) -> Option<&dyn JournalStore> {
+        None
+    }
+
+    /// Returns the open requests of durable methods. With the default, `None`, a server with such a method does not start.
+    #[doc(hidden)]
+    fn durable_requests(&self) -> Option<&dyn DurableStore> {
         None
     }
 
@@ -184,6 +191,10 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
 
     fn journals(&self) -> Option<&dyn JournalStore> {
         (**self).journals()
+    }
+
+    fn durable_requests(&self) -> Option<&dyn DurableStore> {
+        (**self).durable_requests()
     }
 
     fn finish_timeout(&self) -> Duration {

@@ -6,11 +6,12 @@ mod compat;
 mod held_claim;
 mod lease;
 mod monitor;
+mod open_request;
 mod pending_claim;
 mod records;
 mod room_forecast;
 mod running_request;
-pub(super) mod statuses;
+pub(crate) mod statuses;
 mod store_health;
 mod unfinished;
 mod value_forms;
@@ -20,7 +21,11 @@ pub(crate) use self::{
     call::{KeyedCall, MovedRequest, Turn},
     held_claim::repeat_while_unavailable,
     lease::ExecutionLease,
+    open_request::{resume, wait_for_run},
+    pending_claim::Claimant,
     records::{Records, now},
     running_request::{AttachedCall, RunningRequest},
+    statuses::StillOpen,
+    unfinished::Unfinished,
 };
 pub use self::{monitor::KeyedCallMonitor, records::announce_cluster_worker, store_health::StoreHealth};

@@ -9,15 +9,15 @@ use super::{
     call::{MovedRequest, SharedResult},
     compat::{self, LegacyLookup},
     lease::ExecutionLease,
-    statuses,
+    statuses::{self, StillOpen},
     value_forms::ValueForms,
 };
 use crate::{
     base::Executed,
     descriptor::MethodLayout,
     idempotency::{
-        interface::{Claim, ClaimResult},
-        values::RequestKey,
+        interface::{Claim, ClaimResult, RecordStore},
+        values::{RequestKey, StoreError},
     },
     transport::Identity,
 };
@@ -36,6 +36,17 @@ pub(crate) struct PendingClaim {
     moved: Option<MovedRequest>,
     /// The setting of the method.
     may_rerun: bool,
+    /// `Some` for a durable method.
+    claimant: Option<Claimant>,
+}
+
+/// The party that claims a durable request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Claimant {
+    /// A call, which runs the request only if it is not open.
+    Caller,
+    /// The runner of a worker, which does not wait while another one has the request.
+    Runner,
 }
 
 impl PendingClaim {
@@ -45,7 +56,13 @@ impl PendingClaim {
         moved: Option<MovedRequest>,
         may_rerun: bool,
     ) -> Self {
-        Self { lease, claim, legacy: None, forms: None, moved, may_rerun }
+        Self { lease, claim, legacy: None, forms: None, moved, may_rerun, claimant: None }
+    }
+
+    /// Makes this the claim of a durable request.
+    pub(crate) fn set_claimant(&mut self, claimant: Claimant) {
+        self.claimant = Some(claimant);
+        self.claim.is_durable = true;
     }
 
     /// Extends the look-up to the records of earlier releases. `message` contains the arguments of the call.
@@ -81,9 +98,12 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun } = self;
+        let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun, claimant } = self;
         let mut expired_at = None;
-        claim.defers_takeover = lease.records.is_shared();
+
+        // Each takeover first finds the record without changing it.
+        let defers_takeover = lease.records.is_shared() || claimant.is_some();
+        claim.defers_takeover = defers_takeover;
 
         loop {
             let store = lease.records.store.as_deref().expect("a pending claim has a store");
@@ -104,9 +124,19 @@ impl PendingClaim {
                 forms.rewind(&mut claim);
             }
 
+            let result = match still_open(store, &claim, claimant, &result).await {
+                Ok(Some(open)) => return Err(lease.finish_without_running(Err(open.into_status()))),
+                Ok(None) => result,
+                Err(error) => {
+                    // The record exists, so the caller must not conclude that nothing ran.
+                    claim.age_at_arrival.get_or_insert_default();
+                    Err(error)
+                }
+            };
+
             match result {
                 Ok(ClaimResult::InFlight { retry_after }) => {
-                    (expired_at, claim.defers_takeover) = (None, lease.records.is_shared());
+                    (expired_at, claim.defers_takeover) = (None, defers_takeover);
                     before_wait();
                     lease.wait_for_holder(&mut claim, retry_after).await;
                 }
@@ -143,5 +173,27 @@ impl PendingClaim {
                 }
             }
         }
+    }
+}
+
+/// Returns `Some` if the claim of a durable request must end after `result`, because another run will finish the request.
+async fn still_open(
+    store: &dyn RecordStore,
+    claim: &Claim,
+    claimant: Option<Claimant>,
+    result: &Result<ClaimResult, StoreError>,
+) -> Result<Option<StillOpen>, StoreError> {
+    match (claimant, result) {
+        (Some(Claimant::Runner), Ok(ClaimResult::InFlight { .. })) => {
+            let fingerprints = [claim.fingerprint.to_bits(), claim.value_fingerprint.to_bits()];
+            Ok(Some(StillOpen { fingerprints, run_in: Some(Duration::ZERO) }))
+        }
+        (Some(Claimant::Caller), Ok(ClaimResult::OutcomeUnknown))
+            if let Some(requests) = store.durable_requests() =>
+        {
+            let open = requests.find_open(claim.record).await?;
+            Ok(open.map(|open| StillOpen { fingerprints: open.fingerprints, run_in: open.run_in }))
+        }
+        _ => Ok(None),
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     call::RetryHistory,
     idempotency::{
         backends::table::{KeyedLookup, RecordTable},
-        interface::{Claim, ClaimResult, RecordState, RecordStore},
+        interface::{Claim, ClaimResult, DurableStore, RecordState, RecordStore},
         values::{
             CacheLimits, Fingerprints, HashSecret, KeyedCallStats, RecordId, RequestKey, RequestOutcome,
             StoreError, WhenFull,
@@ -112,6 +112,10 @@ impl Records {
     /// Returns whether the records are in a store, where other processes can read them.
     pub(crate) fn has_store(&self) -> bool {
         self.store.is_some()
+    }
+
+    pub(crate) fn durable_store(&self) -> Option<&dyn DurableStore> {
+        self.store.as_ref()?.durable_requests()
     }
 
     /// Returns whether other running processes can answer retries. Only a store for several processes renews claims.
@@ -238,6 +242,7 @@ impl Records {
             rerun_on_unknown: call.reruns_without_record(),
             defers_takeover: false,
             is_step: call.key.is_step(),
+            is_durable: false,
         }
     }
 

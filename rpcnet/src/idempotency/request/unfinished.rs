@@ -31,22 +31,30 @@ struct State {
 struct LastRun {
     method: MethodName,
     ended_at: Instant,
+    state: Unfinished,
+}
+
+/// The state in which a run has left its request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Unfinished {
     /// Whether a retry alone does not help.
-    is_stuck: bool,
+    pub(crate) is_stuck: bool,
+    /// Whether only its caller can continue it, because it is no open durable request.
+    pub(crate) needs_caller: bool,
 }
 
 impl UnfinishedRequests {
     /// Counts a run that has left its request unfinished. Returns whether the request was not listed in this state.
-    pub(crate) fn add(&self, now: Instant, record: RecordId, method: &MethodName, is_stuck: bool) -> bool {
+    pub(crate) fn add(&self, now: Instant, record: RecordId, method: &MethodName, left: Unfinished) -> bool {
         let mut state = self.0.lock();
         state.sweep(now);
         state.runs += 1;
 
         let previous = state.listed.remove(&record);
         if state.listed.len() < LISTED_MAX {
-            state.listed.insert(record, LastRun { method: method.clone(), ended_at: now, is_stuck });
+            state.listed.insert(record, LastRun { method: method.clone(), ended_at: now, state: left });
         }
-        previous.is_none_or(|previous| previous.is_stuck != is_stuck)
+        previous.is_none_or(|previous| previous.state != left)
     }
 
     pub(crate) fn remove(&self, record: RecordId) {
@@ -63,12 +71,13 @@ impl UnfinishedRequests {
         self.0.lock().runs
     }
 
+    /// Counts the requests that need their callers.
     pub(super) fn by_method(&self, now: Instant) -> BTreeMap<String, usize> {
         let mut state = self.0.lock();
         state.sweep(now);
 
         let mut counts = BTreeMap::new();
-        for LastRun { method, .. } in state.listed.values() {
+        for LastRun { method, .. } in state.listed.values().filter(|run| run.state.needs_caller) {
             *counts.entry(method.to_string()).or_default() += 1;
         }
         counts

@@ -56,6 +56,7 @@ impl Context {
         F: Future<Output = Result<T, CallError<E>>>,
     {
         let step = OpenStep::start(self, name, StepKind::Calls)?;
+        step.open_request().await?;
 
         // Admission control must count the pauses as time in nested calls. It would otherwise lower the limit of the method.
         let _nested = NestedCall::start(None);

@@ -8,6 +8,7 @@
 //! | `run_step`, `step_error`, `context` | the methods that a handler calls |
 //! | `open_step`, `made_calls` | one running step, which sends its calls |
 //! | `request` | the start and the end of a run, and its warnings |
+//! | `durable_run`, `schedule` | a run of a durable request, and the time of its next one |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
 //! | `run`, `replay` | the decisions of one run, without I/O |
 //! | `journal`, `encoding`, `clock` | the content and the format of a journal |
@@ -15,6 +16,7 @@
 
 mod clock;
 mod context;
+mod durable_run;
 mod encoding;
 mod journal;
 mod local;
@@ -25,12 +27,14 @@ mod replay;
 mod request;
 mod run;
 mod run_step;
+pub(crate) mod schedule;
 mod statuses;
 mod step_error;
 mod storage;
 
 pub use self::step_error::StepError;
 pub(crate) use self::{
+    durable_run::{DurableRun, WarnedCalls},
     local::LocalJournals,
     request::{RequestWithSteps, Steps},
 };

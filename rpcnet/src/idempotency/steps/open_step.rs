@@ -110,6 +110,11 @@ impl OpenStep {
         run.fail(self.index, status, None)
     }
 
+    /// Stores a durable request as open, also before a step that only reads.
+    pub(super) async fn open_request(&self) -> Result<(), Status> {
+        if self.request().steps.durable.is_some() { self.save().await } else { Ok(()) }
+    }
+
     /// Stores the start of the step's future, before it is polled.
     pub(super) async fn start_future(&self, index: CallIndex) -> Result<(), Status> {
         self.run().start_effect(UnixTime::now(), self.index, index, None);
@@ -381,6 +386,7 @@ impl OpenStep {
         let is_first = !std::mem::replace(&mut self.calls.lock().has_effect, true);
 
         if id.kind == CallKind::Keyed {
+            self.request().steps.check_called_method(request);
             self.continue_keyed_call(index, id, first_sent_at, request);
         }
         // An entry has the whole step, so a write for each idempotent call of a loop would take quadratic time.

@@ -7,26 +7,24 @@ use tokio::sync::futures::Notified;
 use uuid::Uuid;
 
 use super::{
+    durable_run::DurableRun,
     journal::Step,
     local::LocalJournals,
     run::Run,
-    statuses,
+    schedule, statuses,
     storage::{Storage, Writes},
 };
 use crate::{
     base::{Code, Executed, MethodId, Reason, ResponseKind, Status, log_limit::warning_due},
-    call::{Context, KeyedExecution, MethodName, Response},
+    call::{Context, KeyedExecution, MethodName, Request, Response},
     idempotency::{
         interface::ClaimedRecord,
-        request::{RunningRequest, now},
+        request::{RunningRequest, Unfinished, now},
         values::{RequestKey, RequestOutcome, share_owner},
     },
     transport::Identity,
     wire::truncate_text,
 };
-
-/// The target of the events. Applications name it in their filters, so it must not change.
-const TARGET: &str = "rpcnet::steps";
 
 /// The maximum length of a step's error in the log.
 const ERROR_BYTES_MAX: usize = 512;
@@ -35,7 +33,7 @@ const ERROR_BYTES_MAX: usize = 512;
 macro_rules! log {
     ($level:ident, $steps:expr, $($fields:tt)*) => {
         tracing::$level!(
-            target: TARGET,
+            target: Steps::LOG_TARGET,
             method = &*$steps.method_name,
             caller = share_owner($steps.caller.as_ref()),
             request_id = %$steps.request_id,
@@ -59,24 +57,32 @@ pub(crate) struct Steps {
     method_name: MethodName,
     request_id: Uuid,
     local: Arc<LocalJournals>,
+    pub(crate) durable: Option<DurableRun>,
     pub(super) run: Mutex<Run>,
     writes: tokio::sync::Mutex<Writes>,
 }
 
 impl Steps {
+    /// The target of the events. Applications name it in their filters, so it must not change.
+    pub(crate) const LOG_TARGET: &str = "rpcnet::steps";
+
     pub(crate) fn new(
         key: RequestKey<'_>,
         method_name: &MethodName,
         local: &Arc<LocalJournals>,
+        durable: Option<DurableRun>,
     ) -> Box<Self> {
+        let is_open = durable.as_ref().is_some_and(|run| run.history.is_some());
+
         Box::new(Self {
             caller: key.caller.cloned(),
             method: key.method,
             method_name: method_name.clone(),
             request_id: key.request_id,
             local: Arc::clone(local),
+            durable,
             run: Mutex::default(),
-            writes: tokio::sync::Mutex::default(),
+            writes: tokio::sync::Mutex::new(Writes::new(is_open)),
         })
     }
 
@@ -105,6 +111,10 @@ impl Steps {
 
         let writes = &mut *steps.writes.lock().await;
         if !writes.has_begun && steps.run.lock().reached_steps().len() == 0 {
+            // An open request has a journal, so the run could not read it.
+            if let (true, Err(status)) = (writes.is_open, result) {
+                request.leave_to_workers(&storage, status).await;
+            }
             return false;
         }
 
@@ -119,9 +129,16 @@ impl Steps {
             request.report_finished(&storage);
         } else {
             steps.run.lock().interrupt();
-            request.report_unfinished(result.as_ref().err());
+            request.report_unfinished(result.as_ref().err(), writes.is_open);
         }
         storage.close(writes, is_finished).await;
+
+        if writes.is_open
+            && !request.has_committed()
+            && let Err(status) = result
+        {
+            request.leave_to_workers(&storage, status).await;
+        }
         !is_finished
     }
 
@@ -129,6 +146,24 @@ impl Steps {
     pub(super) fn warn(&self, step: &str, message: &'static str) {
         if let Some(suppressed) = warning_due(message, step) {
             log!(warn, self, step, suppressed, "{message}");
+        }
+    }
+
+    /// Warns once per method if a durable request calls a keyed one that cannot run again after a crash.
+    pub(super) fn check_called_method(&self, call: &Request) {
+        let is_known_to_stop = call.layout.is_some() && !call.permits_rerun();
+
+        if let Some(durable) = &self.durable
+            && is_known_to_stop
+            && durable.warned_calls.add(call.method)
+        {
+            log!(
+                warn,
+                self,
+                called = &*call.name,
+                "a durable method calls a keyed one that does not run again, so a crash of its worker leaves the request to an \
+                 operator; give the called method `durable` or `on_unknown = \"rerun\"`"
+            );
         }
     }
 
@@ -179,7 +214,14 @@ impl RequestWithSteps {
             .records
             .upgrade()
             .ok_or_else(|| Status::new(Reason::Draining, Executed::No, "the server has stopped"))?;
-        Ok(Storage { records, local: &steps.local, key: steps.key(), request, run: &steps.run })
+        Ok(Storage {
+            records,
+            local: &steps.local,
+            key: steps.key(),
+            request,
+            run: &steps.run,
+            durable: steps.durable.as_ref(),
+        })
     }
 
     /// Stores the journal. After an error, the run has failed at `step`.
@@ -227,6 +269,11 @@ impl RequestWithSteps {
             return Ok(true);
         }
 
+        if let Some(durable) = &self.steps.durable {
+            let text = response.error_text(Some(durable.method));
+            return Err(statuses::unmarked_error(truncate_text(&text, ERROR_BYTES_MAX)));
+        }
+
         // The steps have changed data, so the request can be neither forgotten nor ended by a passing fault.
         if is_transient {
             return Err(statuses::request_incomplete("the method has failed after a step"));
@@ -253,6 +300,35 @@ impl RequestWithSteps {
         Ok(true)
     }
 
+    /// Sets the next run of an open durable request, and adds that to the status for its caller.
+    async fn leave_to_workers(&self, storage: &Storage<'_>, status: &mut Status) {
+        let (step, error) = self.describe_failure(Some(status));
+        let history = storage.durable.and_then(|run| run.history).unwrap_or_default();
+        let next = schedule::after_failure(self.request.record, history, step, error.unwrap_or_default());
+
+        // After an error, the request is due when its claim has ended.
+        if let Some(store) = storage.records.durable_store()
+            && let Err(error) = store.schedule(self.request.record, &next).await
+        {
+            storage.records.handle_side_error(&error);
+        }
+        *status = statuses::left_to_workers(status);
+    }
+
+    /// Returns the step at which a run has stopped, and the cause for the log.
+    fn describe_failure(&self, status: Option<&Status>) -> (Option<String>, Option<String>) {
+        let run = self.steps.run.lock();
+        let step = run.cause().map(|cause| run.name_of(cause.step).to_owned());
+
+        let error = match (run.cause(), status) {
+            // A panic drops its step, which then looks like the cause.
+            (_, Some(status)) if status.reason() == Reason::Panicked => Some(status.error_text()),
+            (Some(cause), _) => Some(cause.text.clone()),
+            (None, status) => status.map(Status::error_text),
+        };
+        (step, error.map(|text| truncate_text(&text, ERROR_BYTES_MAX).to_owned()))
+    }
+
     fn report_finished(&self, storage: &Storage<'_>) {
         let (steps, run) = (&self.steps, self.steps.run.lock());
         if !self.request.is_rerun {
@@ -273,7 +349,8 @@ impl RequestWithSteps {
     }
 
     /// Logs each request with an effect at least once. `status` is `None` if the caller gets the error of the handler.
-    fn report_unfinished(&self, status: Option<&Status>) {
+    fn report_unfinished(&self, status: Option<&Status>, is_open: bool) {
+        let (step, error) = self.describe_failure(status);
         let (steps, run) = (&self.steps, self.steps.run.lock());
         let has_effect =
             run.journal.steps().iter().any(Step::may_have_effect) || run.journal.header.gap_since.is_some();
@@ -282,17 +359,22 @@ impl RequestWithSteps {
         let records = self.request.records.upgrade();
         let is_new = has_effect
             && records.is_none_or(|records| {
-                records.unfinished.add(now(), self.request.record, &steps.method_name, is_stuck)
+                records.unfinished.add(
+                    now(),
+                    self.request.record,
+                    &steps.method_name,
+                    Unfinished { is_stuck, needs_caller: !is_open },
+                )
             });
         if !is_new && warning_due("unfinished request", &steps.method_name).is_none() {
             return;
         }
 
-        let step = run.cause().map(|cause| run.name_of(cause.step));
-        let error = run.cause().map(|cause| &*cause.text).or(status.map(Status::message));
-        let error = error.map(|text| truncate_text(text, ERROR_BYTES_MAX));
+        let (step, error) = (step.as_deref(), error.as_deref());
         if is_stuck {
             log!(error, steps, step, error, has_effect, "a step has failed, and a retry alone does not help");
+        } else if is_open {
+            log!(warn, steps, step, error, "a durable request has failed, and the workers run it again");
         } else {
             log!(warn, steps, step, error, has_effect, "a request is unfinished until its caller retries it");
         }
@@ -303,7 +385,8 @@ impl Drop for RequestWithSteps {
     fn drop(&mut self) {
         let writes = self.steps.writes.get_mut();
         if writes.has_begun && !writes.has_ended {
-            self.report_unfinished(Some(&statuses::request_incomplete("the run was aborted")));
+            let is_open = writes.is_open;
+            self.report_unfinished(Some(&statuses::request_incomplete("the run was aborted")), is_open);
         }
     }
 }
@@ -323,6 +406,20 @@ impl KeyedExecution for RequestWithSteps {
 
     fn store_record(&self) -> Option<&dyn Any> {
         self.request.store_record()
+    }
+
+    fn handle_metadata_read(&self) {
+        let steps = &self.steps;
+        if steps.durable.is_some()
+            && let Some(suppressed) = warning_due("metadata of a durable method", &steps.method_name)
+        {
+            log!(
+                warn,
+                steps,
+                suppressed,
+                "a durable method reads metadata, which is empty because no later run could have it; pass the value as an argument"
+            );
+        }
     }
 
     fn check_complete(&self) -> Result<(), Status> {

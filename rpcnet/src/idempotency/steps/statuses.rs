@@ -32,6 +32,26 @@ pub(super) fn unstored_error(name: &str) -> Status {
     ))
 }
 
+/// The error for a durable request whose handler has returned the error with this text, without marking it.
+pub(super) fn unmarked_error(text: &str) -> Status {
+    request_incomplete(&format!(
+        "the method has returned an error after a step (if it is final, return it through `Context::final_error`): {text}"
+    ))
+}
+
+/// Returns the error for the caller of an open durable request, whose run has ended with `cause`.
+pub(super) fn left_to_workers(cause: &Status) -> Status {
+    let cause = match cause.reason() {
+        Reason::StepIncomplete => cause.clone(),
+        Reason::Panicked => request_incomplete("the method has panicked (see the log of the worker)"),
+        _ => request_incomplete(&format!("the run has failed ({})", cause.code())),
+    };
+
+    let purpose = if cause.code() == Code::FailedPrecondition { "" } else { " to get its result" };
+    let message = format!("the workers continue this request: {}{purpose}", cause.message());
+    cause.with_message(message)
+}
+
 pub(super) fn timed_out(name: &str, timeout: Duration) -> Status {
     request_incomplete(&format!(
         "step {name:?} has no value after {timeout:?} (limit: `Context::run_step_within`)"

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::{
     clock::UnixTime,
+    durable_run::DurableRun,
     journal::{Entry, Journal},
     local::{self, LocalJournals},
     log::{LoggedSteps, StepLog},
@@ -33,6 +34,7 @@ pub(super) struct Storage<'a> {
     pub(super) key: RequestKey<'a>,
     pub(super) request: &'a RunningRequest,
     pub(super) run: &'a Mutex<Run>,
+    pub(super) durable: Option<&'a DurableRun>,
 }
 
 /// The writes of one run. Its lock orders them, and lets parallel steps share one.
@@ -45,6 +47,14 @@ pub(super) struct Writes {
     /// The last entry, if its write has failed. It can still arrive, so no further effect may start.
     unconfirmed: Option<Entry>,
     pub(super) has_ended: bool,
+    /// Whether the store is known to have the durable request as open.
+    pub(super) is_open: bool,
+}
+
+impl Writes {
+    pub(super) fn new(is_open: bool) -> Self {
+        Self { is_open, ..Self::default() }
+    }
 }
 
 impl Storage<'_> {
@@ -57,7 +67,10 @@ impl Storage<'_> {
 
         let mut journal = self.read_journal().await?;
         let gap_since = if journal.exists() {
-            if let Some(store) = self.journals() {
+            // A durable method trusts its database. With a doubt after each failover, all open requests would need an operator.
+            if self.durable.is_none()
+                && let Some(store) = self.journals()
+            {
                 let checked = self.add_loss(store, &mut journal).await;
                 checked.map_err(|error| self.records.handle_side_error(&error))?;
             }
@@ -236,18 +249,21 @@ impl Storage<'_> {
         let (Some(entry), Some(claimed)) = (entry, &self.request.store_record) else { return Ok(()) };
 
         let rollback_record = has_rollback_record.then(|| self.log().rollback_record(&self.summary()));
+        let opens = if writes.is_open { None } else { self.durable.map(|run| Arc::clone(&run.request)) };
         let write = JournalEntry {
             record: claimed.record,
             fence: claimed.fence,
             index: entry.index,
             bytes: entry.encode(),
             rollback_record,
+            opens,
         };
 
         writes.unconfirmed = Some(entry);
         let written = repeat_while_unavailable(&self.records, timeout, || store.write_journal(&write)).await;
         written.map_err(|error| Status::new(Reason::StoreUnavailable, Executed::No, error.to_string()))?;
         writes.unconfirmed = None;
+        writes.is_open = self.durable.is_some();
         Ok(())
     }
 

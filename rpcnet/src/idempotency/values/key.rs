@@ -94,6 +94,10 @@ impl RecordId {
 }
 
 impl Fingerprint {
+    pub(crate) fn from_bits(bits: u128) -> Self {
+        Self([(bits >> 64) as u64, bits as u64])
+    }
+
     /// Returns the fingerprint as a number.
     pub fn to_bits(self) -> u128 {
         u128::from(self.0[0]) << 64 | u128::from(self.0[1])

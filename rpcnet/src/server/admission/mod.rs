@@ -184,7 +184,8 @@ impl Admission {
     ) -> Result<RunPermit, Status> {
         let mut call = Call {
             priority: context.priority(),
-            is_continuation: ResumeMark::of(context.metadata()).is_some_and(|mark| mark.is_continuation()),
+            is_continuation: ResumeMark::of(context.sent_metadata())
+                .is_some_and(|mark| mark.is_continuation()),
             caller: context.caller_key(),
             deadline: context.deadline(),
             wait_max: limit.map(WaitLimit::max),

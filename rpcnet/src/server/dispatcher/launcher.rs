@@ -7,7 +7,10 @@ use crate::{
     descriptor::Idempotency,
     server::{
         call::{detached::DetachedCalls, execution::Execution},
-        keyed::{self, KeyedCalls},
+        keyed::{
+            self, KeyedCalls,
+            durable::{self, DurableCalls},
+        },
         routing::{
             handler::{HandlerFuture, ReceivedRequest},
             route::Route,
@@ -20,11 +23,16 @@ use crate::{
 pub(super) struct Launcher {
     keyed: Arc<KeyedCalls>,
     detached: Arc<DetachedCalls>,
+    durable: Arc<DurableCalls>,
 }
 
 impl Launcher {
-    pub(super) fn new(keyed: Arc<KeyedCalls>, detached: Arc<DetachedCalls>) -> Self {
-        Self { keyed, detached }
+    pub(super) fn new(
+        keyed: Arc<KeyedCalls>,
+        detached: Arc<DetachedCalls>,
+        durable: Arc<DurableCalls>,
+    ) -> Self {
+        Self { keyed, detached, durable }
     }
 
     #[inline]
@@ -35,7 +43,10 @@ impl Launcher {
     ) -> Result<HandlerFuture, Status> {
         // A retry gets the response of its first attempt, and does not run.
         if route.idempotency == Idempotency::Keyed {
-            return keyed::start(&self.keyed, &self.detached, route, request);
+            return match route.durable_method() {
+                Some(method) => durable::start(&self.durable, route, method, request),
+                None => keyed::start(&self.keyed, &self.detached, route, request, None),
+            };
         }
 
         if route.no_cancel {

@@ -40,6 +40,7 @@ use super::{
     full_limits::OpenConnections,
     keyed::{
         KeyedCalls,
+        durable::{DurableCalls, continue_requests, development_store},
         handover::{reply_from_memory, reply_to_query, reply_to_report},
         lookup::reply_to_lookup,
     },
@@ -53,7 +54,7 @@ use super::{
 };
 use crate::{
     base::{Executed, ResponseKind, Status},
-    call::{Context, Response},
+    call::{Context, DrainNotice, Response},
     codec::plain_json::{self, ErrorDetails},
     descriptor::{Idempotency, MethodLayout},
     idempotency::IdempotencyCache,
@@ -75,6 +76,7 @@ pub(crate) struct RequestDispatcher {
     pub(crate) admission: Arc<Admission>,
     pub(crate) keyed: Arc<KeyedCalls>,
     pub(crate) detached: Arc<DetachedCalls>,
+    durable: Arc<DurableCalls>,
     pub(crate) connections: OpenConnections,
     pub(crate) limits: Limits,
     pub(crate) compression: bool,
@@ -111,14 +113,17 @@ impl RequestDispatcher {
         let mut methods = router.method_versions().with_on_behalf(true);
         methods.accepts_steps = true;
 
-        let cache = IdempotencyCache::new(settings.cache, settings.store, started_at);
+        let store = settings.store.or_else(|| development_store(&router, settings.cache));
+        let cache = IdempotencyCache::new(settings.cache, store, started_at);
         settings.keyed_gauge.set_records(&cache.records);
         let keyed =
             Arc::new(KeyedCalls::new(cache, Arc::clone(&gateways), Arc::clone(&admission), settings.node));
 
         // Each part holds the one that follows it, so the path is built from its end.
         let detached = Arc::new(DetachedCalls::new(Arc::clone(&admission), has_layers));
-        let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached));
+        let durable =
+            Arc::new(DurableCalls::new(Arc::clone(&keyed), Arc::clone(&detached), settings.durable_host));
+        let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached), Arc::clone(&durable));
         let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), launcher);
         #[cfg(feature = "tower")]
         let queue = queue.with_once_layers(settings.once_layers);
@@ -137,6 +142,7 @@ impl RequestDispatcher {
             admission,
             keyed,
             detached,
+            durable,
             connections,
             limits: settings.limits,
             compression: settings.compression,
@@ -290,6 +296,18 @@ impl RequestDispatcher {
     pub(crate) fn monitor_store(&self) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
         let cache = Arc::clone(&self.keyed.cache);
         async move { cache.records.monitor_store().await }
+    }
+
+    /// Continues the open requests of the durable methods while the future is polled.
+    pub(crate) fn continue_requests(
+        &self,
+        drain_notice: Option<DrainNotice>,
+    ) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
+        continue_requests(
+            Arc::clone(&self.durable),
+            self.router.durable_routes().cloned().collect(),
+            drain_notice,
+        )
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::{
     base::{Executed, FULL, Reason, Status, scheduling::requeue},
     call::Response,
+    codec::Codec,
     idempotency::{Alias, ExecutionLease, RequestWithSteps, Steps, store::StoredResponse},
     server::{
         admission::Admission,
@@ -29,12 +31,18 @@ struct ClaimedExecution {
 #[inline]
 pub(super) fn execute(
     route: Arc<Route>,
-    request: ReceivedRequest,
+    mut request: ReceivedRequest,
     admission: Arc<Admission>,
     lease: ExecutionLease,
     alias: Option<Box<Alias>>,
     steps: Option<Box<Steps>>,
 ) -> impl Future<Output = Result<Response, Status>> {
+    // The first run of a durable request gets only what each later one can have, so that a mistake shows in the first test.
+    if let Some(durable) = steps.as_ref().and_then(|steps| steps.durable.as_ref()) {
+        request.context = request.context.fork_without_metadata();
+        request.payload = json_message(&durable.request.arguments);
+    }
+
     let execution = Execution::new(&route, request);
     let request = lease.running_request();
     match steps {
@@ -129,6 +137,11 @@ async fn confirm_admission(
     // Boxed, because few calls need it.
     permits.server = Some(Box::pin(wait).await?);
     Ok(())
+}
+
+/// Returns the message with arguments that are stored as JSON.
+pub(super) fn json_message(arguments: &str) -> Bytes {
+    [Codec::JSON_PREFIX, arguments.as_bytes()].concat().into()
 }
 
 pub(super) fn draining_error() -> Status {

@@ -12,3 +12,12 @@ pub trait ServerNode: Debug + Send + Sync + 'static {
     /// Returns the time since the node was last paused or cut off: zero while it is, and `None` if it never was.
     fn time_since_absence(&self) -> Option<Duration>;
 }
+
+/// The node of a server, as its durable methods see it. `rpcnet-cluster` implements it, also for a node without gossip.
+pub trait DurableHost: Debug + Send + Sync + 'static {
+    /// Returns the name of the cluster. Its workers continue only its own requests, also if another one uses the same store.
+    fn cluster_name(&self) -> &str;
+
+    /// Returns whether the worker may continue open requests now: it is ready, and holds the quorum if its writes need that.
+    fn may_continue(&self) -> bool;
+}

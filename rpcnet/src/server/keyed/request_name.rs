@@ -5,7 +5,7 @@ use uuid::Uuid;
 use crate::{
     base::{Executed, MethodId, Reason, Status},
     call::Context,
-    idempotency::RequestKey,
+    idempotency::{DurableRequest, RequestKey},
     server::{call::gateways::TrustedGateways, routing::route::Route},
     transport::Identity,
 };
@@ -24,6 +24,14 @@ impl RequestName {
         let request_id = require_request_id(context)?;
         let owner = gateways.record_owner(context)?;
         Ok(Self { owner, method: route.id, request_id })
+    }
+
+    pub(super) fn of_stored(request: &DurableRequest) -> Self {
+        Self {
+            owner: request.owner.clone(),
+            method: MethodId::from_bits(request.method_id),
+            request_id: request.request_id,
+        }
     }
 
     #[inline]

@@ -10,7 +10,7 @@ use crate::{
     call::{Context, Response},
     codec::Codecs,
     descriptor::{Idempotency, MethodLayout},
-    idempotency::{AttachedCall, KeyedCallAction, Steps, store::StoredResponse},
+    idempotency::{AttachedCall, Claimant, DurableRun, KeyedCallAction, Steps, store::StoredResponse},
     server::{
         call::detached::DetachedCalls,
         routing::{
@@ -36,6 +36,7 @@ pub(crate) fn start(
     detached: &DetachedCalls,
     route: &Arc<Route>,
     mut request: ReceivedRequest,
+    durable: Option<DurableRun>,
 ) -> Result<HandlerFuture, Status> {
     let records = &calls.cache.records;
     let name = calls.identify(route, &request.context)?;
@@ -54,7 +55,9 @@ pub(crate) fn start(
 
     let deadline = request.context.deadline();
     let alias = alias_of(calls, key, &request.context);
-    let steps = route.rerun_on_unknown.then(|| Steps::new(key, &route.name, &calls.cache.local_journals));
+    let is_durable = durable.is_some();
+    let steps =
+        route.rerun_on_unknown.then(|| Steps::new(key, &route.name, &calls.cache.local_journals, durable));
 
     let response: HandlerFuture = match calls.find_or_claim(route, key, &request) {
         // The request is new.
@@ -74,7 +77,11 @@ pub(crate) fn start(
         }
 
         // The record can be in the store. The claim is detached, because its outcome must be recorded even if the client gives up.
-        KeyedCallAction::ClaimFromStore(claim) => {
+        KeyedCallAction::ClaimFromStore(mut claim) => {
+            if is_durable {
+                claim.set_claimant(Claimant::Caller);
+            }
+
             let claimed_route = Arc::clone(route);
             let admission = Arc::clone(&calls.admission);
 
@@ -134,7 +141,7 @@ async fn await_attached(
 
 /// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come
 /// from a client of another version.
-fn replay(
+pub(super) fn replay(
     recorded: &StoredResponse,
     context: &Context,
     convert_with: Option<(&MethodLayout, Codecs)>,

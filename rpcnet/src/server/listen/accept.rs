@@ -96,6 +96,7 @@ impl AcceptLoop {
             (std::pin::pin!(shutdown), std::pin::pin!(signal.notice().draining()));
         self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut monitor_store = std::pin::pin!(self.dispatcher.monitor_store());
+        let mut runner = Box::pin(self.dispatcher.continue_requests(Some(signal.notice())));
         let mut shortage = std::pin::pin!(open_files::shortage());
         loop {
             tokio::select! {
@@ -104,6 +105,7 @@ impl AcceptLoop {
                 () = &mut shutdown => break,
                 _ = &mut drain_requested => break,
                 never = &mut monitor_store => match never {},
+                never = &mut runner => match never {},
                 () = &mut shortage => {
                     shortage.set(open_files::shortage());
                     self.free_files();
@@ -111,6 +113,9 @@ impl AcceptLoop {
                 _ = self.handle_next_event(&signal) => {}
             }
         }
+
+        // Its runs continue as detached calls, for which the drain waits.
+        drop(runner);
         signal.start_drain(self.shutdown_timeout);
         let grace = signal.notice().draining().await.length;
         let report = self.drain(grace, &signal).await;

@@ -1,12 +1,13 @@
 //! Calls a service in the same process, without a network.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use tokio::{runtime::Handle, time::Instant};
+use parking_lot::Mutex;
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 
 use super::call::LocalCall;
 use crate::{
-    base::{Executed, Status},
+    base::{Executed, Status, task},
     call::{AttemptTerms, PeerInfo, Request, RequestIdTracker, Response, SentCall, SentRequests},
     client::invoker::CallInvoker,
     codec::Codecs,
@@ -51,6 +52,8 @@ use crate::{
 pub struct InProcessChannel {
     dispatcher: Arc<RequestDispatcher>,
     request_ids: Arc<RequestIdTracker<()>>,
+    /// The task that continues open requests, if the service has a durable method. It starts with a call, which has a runtime.
+    runner: Option<Arc<Mutex<JoinSet<Infallible>>>>,
 }
 
 impl InProcessChannel {
@@ -71,12 +74,25 @@ impl InProcessChannel {
         // The records must be older than the first call, even if the clock is paused. Otherwise its retries would be rejected.
         let started_at = Instant::now() - Duration::from_micros(1);
         let dispatcher = RequestDispatcher::new(router, settings, started_at.into_std());
-        Self { dispatcher, request_ids: Arc::default() }
+        let runner = dispatcher.router.durable_routes().next().map(|_| Arc::default());
+        Self { dispatcher, request_ids: Arc::default(), runner }
+    }
+
+    /// Starts the runner, unless it runs. It can have ended with the runtime of an earlier call.
+    fn start_runner(&self) {
+        let Some(runner) = &self.runner else { return };
+
+        let mut runner = runner.lock();
+        runner.try_join_next();
+        if runner.is_empty() {
+            task::spawn_in(&mut runner, self.dispatcher.continue_requests(None));
+        }
     }
 
     /// Runs a call until the method has responded or the deadline has passed.
     async fn run(&self, mut request: Request, now: Instant) -> Result<Response, Status> {
         request.adapt_to(&self.dispatcher.methods, AttemptTerms::default())?;
+        self.start_runner();
 
         let id = request.tracking_id();
         let identity = request.options.get_on_behalf_of().map(|caller| Identity::new(caller.name()));

@@ -87,6 +87,12 @@ impl Route {
         }
     }
 
+    /// Returns the method if it is durable.
+    #[inline]
+    pub(crate) fn durable_method(&self) -> Option<&'static MethodLayout> {
+        self.method.filter(|method| method.descriptor.durable)
+    }
+
     /// Returns whether this is one of RpcNet's own methods.
     pub(super) fn is_built_in(&self) -> bool {
         self.name.starts_with("rpcnet/") || self.name.starts_with("rpcnet.")

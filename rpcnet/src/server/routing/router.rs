@@ -189,6 +189,12 @@ impl Router {
         self.routes().filter(|route| !route.is_built_in())
     }
 
+    /// Returns each durable method once.
+    pub(crate) fn durable_routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+        let routes = self.methods.iter().filter(|(id, route)| **id == route.id).map(|(_, route)| route);
+        routes.filter(|route| route.durable_method().is_some())
+    }
+
     /// Returns whether a method of the program matches `pattern`.
     pub(super) fn has_match(&self, pattern: &MethodPattern) -> bool {
         self.own_routes().any(|route| pattern.matches(&route.name))

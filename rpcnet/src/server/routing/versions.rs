@@ -99,7 +99,7 @@ pub(super) fn incompatible_method(
     Status::new(Reason::IncompatibleMethod, executed, message)
 }
 
-pub(super) fn undecodable_arguments(
+pub(crate) fn undecodable_arguments(
     method: &MethodLayout,
     request: &ReceivedRequest,
     error: &CodecError,

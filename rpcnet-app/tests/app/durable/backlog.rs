@@ -1,0 +1,94 @@
+//! Many open orders neither flood a service that returns, nor delay other orders.
+
+use tokio::task::JoinSet;
+
+use super::*;
+
+const BACKLOG: u64 = 200;
+
+/// The number of steps that run now, and the highest such number.
+#[derive(Default)]
+struct Concurrency {
+    now: usize,
+    max: usize,
+}
+
+impl Shop {
+    /// Places orders of 1 to `BACKLOG` cents, each once.
+    async fn open_backlog(&self) {
+        let mut calls = JoinSet::new();
+        for cents in 1..=BACKLOG {
+            let checkout = CheckoutClient::new(self.client.clone());
+            calls
+                .spawn(async move { checkout.place(Uuid::from_u128(1000 + u128::from(cents)), cents).await });
+            sleep(SECOND / 10).await;
+        }
+
+        calls.join_all().await;
+        assert_eq!(self.store.open_requests(), BACKLOG as usize);
+    }
+}
+
+/// Fails at once for the orders of the backlog.
+async fn failing_order(ctx: Context, _: Tiers, _: u64) -> Outcome {
+    Ok(ctx.run_step("label", |_| async { Err(ShopError::Unavailable("down".into())) }).await?)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_runs_at_most_16_orders_of_a_backlog_at_once_and_does_not_idle() {
+    let mut shop = Shop::start().await;
+    shop.deploy(failing_order).await;
+    shop.open_backlog().await;
+
+    sleep(2 * MINUTE).await;
+    shop.kill();
+    sleep(2 * MINUTE).await;
+
+    let concurrency = Arc::new(Mutex::new(Concurrency::default()));
+    let shared = Arc::clone(&concurrency);
+    shop.deploy(move |ctx, _, cents| {
+        let shared = Arc::clone(&shared);
+        let label = async move {
+            {
+                let mut steps = shared.lock();
+                steps.now += 1;
+                steps.max = steps.max.max(steps.now);
+            }
+            sleep(SECOND / 10).await;
+            shared.lock().now -= 1;
+            Ok::<_, ShopError>(cents)
+        };
+        async move { Ok(ctx.run_step("label", |_| label).await?) }
+    })
+    .await;
+
+    // One batch per second would take 13 s.
+    shop.assert_finished_within(5 * SECOND).await;
+    assert_eq!(concurrency.lock().max, 16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn orders_that_fail_for_ever_do_not_delay_one_that_has_failed_once() {
+    let mut shop = Shop::start().await;
+    shop.deploy(failing_order).await;
+    shop.open_backlog().await;
+    sleep(2 * MINUTE).await;
+
+    // Each run of the backlog now takes 30 s, so most of it is always overdue.
+    shop.deploy(|ctx, tiers, cents| async move {
+        if cents <= BACKLOG {
+            sleep(30 * SECOND).await;
+            return failing_order(ctx, tiers, cents).await;
+        }
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+    sleep(2 * MINUTE).await;
+
+    shop.set_warehouse_down(true);
+    shop.place(BACKLOG + 1).await.unwrap_err();
+    shop.set_warehouse_down(false);
+
+    sleep(3 * SECOND).await;
+    shop.assert_books(&[BACKLOG + 1], 1);
+}

@@ -1,0 +1,210 @@
+//! Deployments that change a durable method while its orders are open.
+
+use super::*;
+
+/// The version with a further argument.
+#[rpc_trait(name = "Checkout")]
+trait NewCheckout {
+    #[rpc(durable)]
+    async fn place(
+        &self,
+        ctx: Context,
+        request_id: Uuid,
+        cents: u64,
+        note: Option<String>,
+    ) -> Result<u64, ShopError>;
+}
+
+impl NewCheckout for Tiers {
+    async fn place(&self, ctx: Context, _: Uuid, cents: u64, _: Option<String>) -> Outcome {
+        plain_order(ctx, self.clone(), cents).await
+    }
+}
+
+/// The version before the attribute.
+#[rpc_trait(name = "Checkout")]
+trait OldCheckout {
+    #[rpc(on_unknown = "rerun")]
+    async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
+}
+
+impl OldCheckout for Tiers {
+    async fn place(&self, ctx: Context, _: Uuid, cents: u64) -> Outcome {
+        ctx.step("charge", |id| self.charge(id, cents)).await.map_err(StepError::Failed)?;
+        ctx.step("ship", |id| self.ship(id)).await.map_err(StepError::Failed)?;
+        Ok(cents)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_continues_after_its_method_has_got_an_optional_argument() {
+    let mut shop = Shop::with_open_order().await;
+    shop.kill();
+    shop.add_service(NewCheckoutServer::new).await;
+
+    shop.assert_finishes().await;
+    assert_eq!(NewCheckoutClient::new(shop.client.clone()).place(ID, 5, None).await.unwrap(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_with_a_further_field_that_has_its_default_gets_the_result() {
+    mod old {
+        #[derive(serde::Serialize, serde::Deserialize)]
+        pub(super) struct Cart {
+            pub(super) cents: u64,
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Cart {
+        cents: u64,
+        #[serde(default)]
+        is_gift: bool,
+    }
+
+    #[rpc_trait(name = "Carts")]
+    trait OldCarts {
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid, cart: old::Cart) -> Result<u64, ShopError>;
+    }
+    #[rpc_trait]
+    trait Carts {
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid, cart: Cart) -> Result<u64, ShopError>;
+    }
+    impl OldCarts for Tiers {
+        async fn buy(&self, ctx: Context, _: Uuid, cart: old::Cart) -> Outcome {
+            plain_order(ctx, self.clone(), cart.cents).await
+        }
+    }
+    impl Carts for Tiers {
+        async fn buy(&self, ctx: Context, _: Uuid, cart: Cart) -> Outcome {
+            plain_order(ctx, self.clone(), cart.cents).await
+        }
+    }
+
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.add_service(OldCartsServer::new).await;
+    OldCartsClient::new(shop.client.clone()).buy(ID, old::Cart { cents: 5 }).await.unwrap_err();
+
+    shop.kill();
+    shop.add_service(CartsServer::new).await;
+    let carts = CartsClient::new(shop.client.clone()).with(CallOptions::new().timeout(2 * MINUTE));
+
+    let error = carts.buy(ID, Cart { cents: 5, is_gift: true }).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::RequestIdReused));
+
+    shop.set_warehouse_down(false);
+    assert_eq!(carts.buy(ID, Cart { cents: 5, is_gift: false }).await.unwrap(), 5);
+    shop.assert_books(&[5], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_waits_for_a_version_that_can_read_its_arguments() {
+    #[rpc_trait(name = "Checkout")]
+    trait Renamed {
+        #[rpc(durable)]
+        async fn place(&self, ctx: Context, request_id: Uuid, amount: Option<u64>) -> Result<u64, ShopError>;
+    }
+    impl Renamed for Tiers {
+        async fn place(&self, ctx: Context, _: Uuid, amount: Option<u64>) -> Outcome {
+            plain_order(ctx, self.clone(), amount.unwrap_or(1)).await
+        }
+    }
+
+    let mut shop = Shop::with_open_order().await;
+    shop.kill();
+    shop.set_warehouse_down(false);
+    shop.add_service(RenamedServer::new).await;
+
+    sleep(5 * MINUTE).await;
+    shop.assert_books(&[5], 0);
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_from_before_the_attribute_becomes_durable_with_its_next_retry() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.add_service(OldCheckoutServer::new).await;
+
+    assert_eq!(shop.place(5).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    assert_eq!(shop.store.open_requests(), 0);
+
+    shop.deploy(plain_order).await;
+    shop.assert_continued(5).await;
+    sleep(10 * MINUTE).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_the_attribute_finishes_an_open_order_for_its_caller() {
+    let mut shop = Shop::with_open_order().await;
+    shop.kill();
+    shop.add_service(OldCheckoutServer::new).await;
+
+    sleep(10 * MINUTE).await;
+    shop.set_warehouse_down(false);
+
+    assert_eq!(shop.place(5).await.unwrap(), 5);
+    shop.assert_books(&[5], 1);
+    assert_eq!(shop.store.open_requests(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_only_reads_opens_the_order() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, _| async move {
+        ctx.step("stock", |_| tiers.stock()).await.map_err(StepError::Failed)?;
+        std::future::pending().await
+    })
+    .await;
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_step_is_not_repeated_after_its_method_has_got_an_optional_argument() {
+    #[rpc_trait(name = "Bank")]
+    trait OldBank {
+        #[rpc(on_unknown = "rerun")]
+        async fn pay(&self, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
+    }
+    #[rpc_trait]
+    trait Bank {
+        #[rpc(on_unknown = "rerun")]
+        async fn pay(&self, request_id: Uuid, cents: u64, note: Option<String>) -> Result<u64, ShopError>;
+    }
+    impl Bank for Services {
+        async fn pay(&self, id: Uuid, cents: u64, _: Option<String>) -> Outcome {
+            sleep(2 * SECOND).await;
+            self.charge(id, cents).await
+        }
+    }
+
+    let mut shop = Shop::start().await;
+    let service = BankServer::new(shop.services.clone());
+    let _bank = start_app(shop.cluster.app("bank").store(&shop.cluster.store()), |_| service).await;
+
+    let client = shop.client.clone();
+    shop.deploy(move |ctx, _, cents| {
+        let bank = OldBankClient::new(client.clone());
+        async move { Ok(ctx.run_step("pay", |id| bank.pay(id, cents)).await?) }
+    })
+    .await;
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+
+    let client = shop.client.clone();
+    shop.deploy(move |ctx, _, cents| {
+        let bank = BankClient::new(client.clone());
+        async move { Ok(ctx.run_step("pay", |id| bank.pay(id, cents, None)).await?) }
+    })
+    .await;
+
+    shop.assert_finished_within(MINUTE).await;
+    shop.assert_books(&[5], 0);
+}

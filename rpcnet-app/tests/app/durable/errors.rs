@@ -1,0 +1,164 @@
+//! The errors that end an order, and those that leave it open.
+
+use super::*;
+
+async fn declining_order(ctx: Context, tiers: Tiers, cents: u64) -> Outcome {
+    match ctx.run_step("charge", |id| tiers.charge(id, cents)).await {
+        Err(StepError::Failed(CallError::App(declined))) => return Err(ctx.final_error(declined)),
+        result => result?,
+    };
+    ctx.run_step("ship", |id| tiers.ship(id)).await?;
+    Ok(cents)
+}
+
+async fn provider_declines() -> Outcome {
+    Err(ShopError::Declined)
+}
+
+impl Shop {
+    async fn assert_declined(&self, cents: u64) {
+        for _ in 0..2 {
+            assert!(matches!(self.place(cents).await, Err(CallError::App(ShopError::Declined))));
+        }
+        assert_eq!(self.store.open_requests(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marked_error_is_the_result() {
+    let mut shop = Shop::start().await;
+    shop.deploy(declining_order).await;
+
+    shop.assert_declined(DECLINED).await;
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_mark_shows_in_the_first_declined_order_and_a_deployment_mends_it() {
+    let mut shop = Shop::start().await;
+    shop.deploy(plain_order).await;
+
+    assert_contains(shop.assert_continued(DECLINED).await, &["Declined", "`Context::final_error`"]);
+
+    shop.deploy(declining_order).await;
+    shop.assert_finished_within(MINUTE).await;
+    shop.assert_declined(DECLINED).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_before_the_first_step_needs_no_mark() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|_, _, _| provider_declines()).await;
+
+    shop.assert_declined(5).await;
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_provider_can_be_marked_also_after_a_rollback() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, _| async move {
+        let Err(StepError::Failed(declined)) = ctx.run_step("charge", |_| provider_declines()).await else {
+            panic!()
+        };
+        Err(ctx.final_error(ctx.not_executed(declined)))
+    })
+    .await;
+
+    shop.assert_declined(5).await;
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_is_ignored_while_a_call_of_a_step_has_no_response() {
+    for reads_first in [false, true] {
+        let mut shop = Shop::start().await;
+        shop.set_warehouse_down(true);
+        shop.deploy(move |ctx, tiers, cents| async move {
+            let order = async {
+                ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+                if reads_first {
+                    ctx.run_step("stock", |_| tiers.stock()).await?;
+                }
+                ctx.run_step("ship", |id| tiers.ship(id)).await?;
+                Ok(cents)
+            };
+            order.await.map_err(|error| ctx.final_error(error))
+        })
+        .await;
+
+        shop.assert_continued(5).await;
+        shop.assert_finishes().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_is_ignored_before_a_rerun_has_reached_the_earlier_steps() {
+    let mut shop = Shop::with_open_order().await;
+    shop.deploy(|ctx, _, _| async move { Err(ctx.final_error(ShopError::Declined)) }).await;
+
+    sleep(MINUTE).await;
+    assert!(shop.runs() > 2 && shop.store.open_requests() == 1);
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_step_removes_the_mark() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        let _ = ctx.final_error(ShopError::Declined);
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        Err(ShopError::Unavailable("no connection".into()))
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_can_follow_the_error_of_a_keyed_method() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("deposit", |id| tiers.charge(id, cents)).await?;
+        let Err(StepError::Failed(CallError::App(declined))) =
+            ctx.run_step("rest", |id| tiers.charge(id, DECLINED)).await
+        else {
+            panic!()
+        };
+        ctx.run_step("refund", |id| tiers.refund(id)).await?;
+        Err(ctx.final_error(declined))
+    })
+    .await;
+
+    shop.assert_declined(5).await;
+    assert_eq!(shop.services.0.lock().refunds, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_refund_follows_a_step_that_can_still_succeed_and_the_order_does_not_end_without_it() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        let _ = ctx.run_step("label", |_| provider_declines()).await;
+        let _ = ctx.run_step("refund", |id| tiers.refund(id)).await;
+        Err(ctx.final_error(ShopError::Declined))
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "label""#, "return it inside `Ok`"]);
+    assert_eq!(shop.services.0.lock().refunds, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_does_not_succeed_without_the_value_of_a_step() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, cents| async move {
+        let _ = ctx.run_step("mail", |_| provider_declines()).await;
+        Ok(cents)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "mail""#]);
+}

@@ -1,0 +1,241 @@
+//! An order outlasts the outages of its services, its workers and its store.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::*;
+
+/// Charges, and then works for a second.
+async fn slow_order(ctx: Context, tiers: Tiers, cents: u64) -> Outcome {
+    ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+    sleep(SECOND).await;
+    ctx.run_step("ship", |id| tiers.ship(id)).await?;
+    Ok(cents)
+}
+
+impl Shop {
+    /// Places the order, and leaves after its charge.
+    async fn place_and_leave(&self) {
+        tokio::time::timeout(SECOND / 2, self.place(5)).await.unwrap_err();
+        self.assert_books(&[5], 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_worker_ships_within_15_s_after_the_caller_has_left_and_its_worker_was_killed() {
+    let mut shop = Shop::start().await;
+    shop.deploy(slow_order).await;
+    shop.place_and_leave().await;
+
+    shop.kill();
+    let killed_at = Instant::now();
+    shop.add_checkout(slow_order).await;
+    shop.assert_finished_within(MINUTE).await;
+
+    assert!(shop.services.0.lock().runs[1] - killed_at < 15 * SECOND);
+    assert_eq!(shop.place(5).await.unwrap(), 5);
+    shop.assert_books(&[5], 1);
+    assert_eq!(shop.runs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_outlasts_an_outage_beyond_all_windows_and_backs_off_to_a_run_per_minute() {
+    let shop = Shop::with_open_order().await;
+    sleep(20 * MINUTE).await;
+
+    let runs = shop.services.0.lock().runs.clone();
+    let pauses = Vec::from_iter(runs.windows(2).map(|pair| pair[1] - pair[0]));
+    assert!(pauses[0] < 3 * SECOND, "{pauses:?}");
+    assert!(pauses[6..].iter().all(|pause| (45 * SECOND..63 * SECOND).contains(pause)), "{pauses:?}");
+
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_does_not_expire_while_all_its_workers_are_down_and_its_result_outlasts_the_window() {
+    let mut shop = Shop::with_open_order().await;
+    shop.store.set_window(MINUTE);
+    shop.kill();
+
+    sleep(10 * MINUTE).await;
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+
+    let runs = shop.runs();
+    sleep(10 * MINUTE).await;
+    assert_eq!(shop.place(5).await.unwrap(), 5);
+    assert_eq!(shop.runs(), runs);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_question_mark_on_the_handlers_own_query_does_not_end_a_paid_order() {
+    let mut shop = Shop::start().await;
+    let is_database_away = Arc::new(AtomicBool::new(true));
+
+    let is_away = Arc::clone(&is_database_away);
+    shop.deploy(move |ctx, tiers, cents| {
+        let query =
+            if is_away.load(Relaxed) { Err(ShopError::Unavailable("no connection".into())) } else { Ok(()) };
+        async move {
+            ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+            query?;
+            ctx.run_step("ship", |id| tiers.ship(id)).await?;
+            Ok(cents)
+        }
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &["no connection", "`Context::final_error`"]);
+    is_database_away.store(false, Relaxed);
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deployment_mends_a_panic() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        panic!("a bug")
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &["panicked"]);
+    sleep(10 * MINUTE).await;
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_continues_after_an_outage_of_its_store() {
+    let mut shop = Shop::start().await;
+    shop.deploy(slow_order).await;
+    shop.place_and_leave().await;
+
+    shop.store.stop();
+    sleep(10 * MINUTE).await;
+    shop.assert_books(&[5], 0);
+
+    shop.store.start();
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_the_store_causes_no_takeover_of_a_running_order() {
+    let long_order = |ctx: Context, _, cents| async move {
+        Ok(ctx
+            .run_step("work", |_| async {
+                sleep(MINUTE).await;
+                Ok::<_, ShopError>(cents)
+            })
+            .await?)
+    };
+    let mut shop = Shop::start().await;
+    shop.add_checkout(long_order).await;
+    shop.add_checkout(long_order).await;
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+
+    shop.store.stop();
+    sleep(20 * SECOND).await;
+    shop.store.start();
+
+    shop.assert_finished_within(MINUTE).await;
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_has_crashed_its_worker_ten_times_waits_for_an_operator() {
+    let hanging_order = |ctx: Context, tiers: Tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        std::future::pending().await
+    };
+    let mut shop = Shop::start().await;
+    let warnings = Warnings::capture();
+    shop.deploy(hanging_order).await;
+    shop.place_and_leave().await;
+
+    for runs in 2..=10 {
+        shop.deploy(hanging_order).await;
+        sleep(MINUTE + 10 * SECOND).await;
+        assert_eq!(shop.runs(), runs);
+    }
+
+    shop.deploy(plain_order).await;
+    sleep(5 * MINUTE).await;
+    let error = shop.place(5).await.unwrap_err();
+
+    assert_eq!((error.code(), shop.runs()), (Some(Code::FailedPrecondition), 10), "{error}");
+    assert_contains(error.to_string(), &["waits for an operator"]);
+    assert_eq!(warnings.lines_with("waits for an operator method=").len(), 1, "{}", warnings.text());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_is_not_ready_continues_no_order() {
+    let shop = Shop::with_open_order().await;
+    shop.checkouts[0].node().set_not_ready("its database is away");
+    shop.set_warehouse_down(false);
+
+    sleep(2 * MINUTE).await;
+    assert_eq!(shop.runs(), 1);
+
+    shop.checkouts[0].node().set_ready();
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gated_worker_continues_an_order_only_with_the_quorum() {
+    let mut shop = Shop::with_open_order().await;
+    shop.kill();
+
+    let script = shop.script(plain_order);
+    let wire = |settings: AppBuilder| async move {
+        let needs_nine = |node: rpcnet_cluster::ClusterMembershipBuilder| {
+            node.quorum(rpcnet_cluster::QuorumRule::AtLeast(9.try_into().unwrap()))
+        };
+        let app = settings.quorum_gate().with_node(needs_nine).bind().await?;
+        let script = script(BackendClient::new(app.client()));
+        rpcnet::Result::<_>::Ok(app.service(CheckoutServer::new(script)))
+    };
+    let gated = shop.next_checkout().start(|settings| Box::pin(wire(settings))).await.unwrap();
+    shop.checkouts.push(gated);
+
+    sleep(2 * MINUTE).await;
+    assert_eq!(shop.runs(), 1);
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_waits_for_a_run_without_a_caller() {
+    let mut shop = Shop::with_open_order().await;
+    shop.set_warehouse_down(false);
+    shop.deploy(|ctx, tiers, cents| async move {
+        sleep(15 * SECOND).await;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+    while shop.runs() < 2 {
+        sleep(SECOND).await;
+    }
+
+    let report = shop.checkouts[1].drain().await.unwrap();
+
+    assert_eq!((report.calls_aborted, shop.store.open_requests()), (0, 0));
+    shop.assert_books(&[5], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_cluster_with_the_same_store_leaves_the_order_alone() {
+    let mut shop = Shop::with_open_order().await;
+    shop.kill();
+
+    let staging = TestCluster::new(2);
+    let script = shop.script(plain_order);
+    let app = staging.app("checkout").var("RPCNET_CLUSTER", "staging").store(&shop.store);
+    let _worker = start_app(app, |tiers| CheckoutServer::new(script(tiers))).await;
+
+    sleep(2 * MINUTE).await;
+    assert_eq!(shop.runs(), 1);
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}

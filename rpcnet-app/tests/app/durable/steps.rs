@@ -1,0 +1,132 @@
+//! The values, the calls and the limits of `run_step`.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn each_run_gets_the_first_value_and_a_failed_step_keeps_its_id() {
+    let mut shop = Shop::start().await;
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    shop.set_warehouse_down(true);
+
+    let log = Arc::clone(&seen);
+    shop.deploy(move |ctx, tiers, cents| {
+        let log = Arc::clone(&log);
+        async move {
+            // The fallback gives another value once the warehouse is back.
+            let stock = async { Ok::<_, ShopError>(tiers.stock().await.unwrap_or(0)) };
+            let stock = ctx.run_step("stock", |_| stock).await?;
+
+            ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+            let ship = |id| {
+                log.lock().push((stock, id));
+                tiers.ship(id)
+            };
+            ctx.run_step("ship", ship).await?;
+            Ok(cents)
+        }
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop.assert_finishes().await;
+
+    let seen = seen.lock();
+    assert!(seen.len() > 1 && seen.iter().all(|run| *run == (0, seen[0].1)), "{seen:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_read_is_not_stored() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("stock", |_| tiers.stock()).await?;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_hangs_ends_at_its_timeout_and_runs_again() {
+    for (timeout, expected) in [(None, 5 * MINUTE), (Some(20 * SECOND), 20 * SECOND)] {
+        let mut shop = Shop::start().await;
+        shop.deploy(move |ctx, _, _| async move {
+            let hang = |_| std::future::pending::<Outcome>();
+            match timeout {
+                Some(timeout) => Ok(ctx.run_step_within("label", timeout, hang).await?),
+                None => Ok(ctx.run_step("label", hang).await?),
+            }
+        })
+        .await;
+
+        tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+        sleep(expected + 2 * SECOND).await;
+
+        let runs = shop.services.0.lock().runs.clone();
+        assert!(runs.len() == 2 && runs[1] - runs[0] > expected, "{runs:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyed_call_with_another_id_is_refused_even_if_the_step_hides_that() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        let charge = |_| async { Ok::<_, ShopError>(tiers.charge(ID, cents).await.unwrap_or(0)) };
+        Ok(ctx.run_step("charge", charge).await?)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &["pass the id that its function gets"]);
+    shop.assert_books(&[], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_can_repeat_its_keyed_call_but_make_no_second_one() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        let charge = |id| async move {
+            tiers.charge(id, cents).await?;
+            tiers.charge(id, cents).await?;
+            tiers.charge(id, cents + 1).await
+        };
+        Ok(ctx.run_step("charge", charge).await?)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &["give each one its own step"]);
+    shop.assert_books(&[5], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_beyond_4_mib_are_an_error() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, cents| async move {
+        for name in ["front", "back"] {
+            ctx.run_step(name, |_| async { Ok::<_, ShopError>("p".repeat(2 << 20)) }).await?;
+        }
+        Ok(cents)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "back""#, "4 MiB"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_call_of_a_keyed_method_without_rerun_warns() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        for name in ["first refund", "second refund"] {
+            ctx.run_step(name, |id| tiers.refund(id)).await?;
+        }
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+
+    let warnings = Warnings::capture();
+    shop.place(5).await.unwrap();
+
+    let lines = warnings.lines_with("does not run again");
+    assert!(lines.len() == 1 && lines[0].contains("Backend/refund"), "{lines:?}");
+}

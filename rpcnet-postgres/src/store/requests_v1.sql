@@ -1,0 +1,111 @@
+-- The requests of durable methods, from the write before their first step until a sweep finds their response. Their journals are in
+-- rpcnet.records, and only this release touches this table: a request is open as long as its record has no response.
+CREATE TABLE rpcnet.requests (
+    id uuid PRIMARY KEY,            -- that of its record
+    cluster text NOT NULL,
+    method text NOT NULL,
+    request_id uuid NOT NULL,
+    caller text,
+    arguments text NOT NULL,        -- JSON
+    trace text,                     -- as in the header traceparent
+    opened_at timestamptz NOT NULL,
+    run_at timestamptz,             -- when a worker looks at it next; NULL while it waits for an operator
+    failures bigint NOT NULL DEFAULT 0,
+    crashes bigint NOT NULL DEFAULT 0,  -- the runs in a row whose worker has stopped
+    step text,                      -- where the last run has stopped
+    error text,
+    is_lasting boolean NOT NULL DEFAULT false,
+    crashed_fence bigint,           -- the last run that is counted in crashes
+    method_id bigint NOT NULL,
+    owner bytea,                    -- these two names are in UTF-8, and can contain NUL
+    identity bytea
+);
+CREATE INDEX ON rpcnet.requests (cluster, method_id, is_lasting, run_at);
+
+CREATE VIEW rpcnet.open_requests AS
+    SELECT q.* FROM rpcnet.requests q WHERE NOT EXISTS (SELECT FROM rpcnet.records r WHERE r.id = q.id AND r.state = 'responded');
+
+-- The claim of a durable request pins its record: it sets check_at to 1000 years ahead, so that rpcnet.expire of no release looks at
+-- it. This function unpins those records of p_ids that have a response, or have passed their window without a step. It also deletes
+-- their requests, and returns their number.
+CREATE FUNCTION rpcnet.unpin(p_ids uuid[], p_kept_min interval) RETURNS integer
+LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET lock_timeout = '500ms' AS $$
+DECLARE
+    v_ended uuid[];
+BEGIN
+    v_ended := ARRAY(
+        SELECT id FROM rpcnet.records r WHERE id = ANY (p_ids) AND (state = 'responded'
+            OR NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id) AND rpcnet.end_of(r) + kept_for <= clock_timestamp())
+        FOR UPDATE SKIP LOCKED
+    );
+
+    -- A first step can have opened a request just before the lock, and only a new statement sees that.
+    WITH unpinned AS (
+        UPDATE rpcnet.records r SET check_at = clock_timestamp(),
+            kept_for = CASE WHEN state = 'responded' THEN greatest(kept_for, p_kept_min) ELSE kept_for END
+        WHERE id = ANY (v_ended) AND (state = 'responded' OR NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id))
+        RETURNING id
+    ) SELECT array_agg(id) INTO v_ended FROM unpinned;
+
+    DELETE FROM rpcnet.requests WHERE id = ANY (v_ended);
+    RETURN coalesce(cardinality(v_ended), 0);
+END $$;
+
+-- Looks at the next p_rows_max pins after p_after, in Unix microseconds, and unpins the ended ones. Returns where to continue, which is
+-- 0 after the last pin. So each call has the same cost, however many requests are open.
+CREATE FUNCTION rpcnet.sweep_pins(p_after bigint, p_rows_max integer, p_kept_min interval, OUT next_after bigint, OUT unpinned integer)
+LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    v_after timestamptz := greatest(to_timestamp(p_after / 1000000.0), now() + interval '900 years');
+    v_ids uuid[];
+    v_last timestamptz;
+BEGIN
+    SELECT array_agg(id), max(check_at) INTO v_ids, v_last FROM (
+        SELECT id, check_at FROM rpcnet.records WHERE check_at > v_after AND check_at < 'infinity' ORDER BY check_at LIMIT p_rows_max
+    ) pins;
+
+    next_after := CASE WHEN cardinality(v_ids) = p_rows_max THEN extract(epoch FROM v_last) * 1000000 ELSE 0 END;
+    unpinned := CASE WHEN v_ids IS NULL THEN 0 ELSE rpcnet.unpin(v_ids, p_kept_min) END;
+END $$;
+
+-- Returns up to p_room open requests that are due and have no valid claim. Each request that it looks at is due again after p_lease.
+CREATE FUNCTION rpcnet.take_requests(
+    p_cluster text, p_method_id bigint, p_is_lasting boolean, p_room integer, p_rows_max integer, p_lease interval, p_kept_min interval
+) RETURNS TABLE (request rpcnet.requests, fingerprint uuid, value_fingerprint uuid, has_new_crash boolean)
+LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET lock_timeout = '500ms' AS $$
+DECLARE
+    v_now timestamptz := clock_timestamp();
+    v_ended uuid[] := '{}';
+    q rpcnet.requests;
+    r rpcnet.records;
+BEGIN
+    FOR q IN SELECT * FROM rpcnet.requests
+        WHERE cluster = p_cluster AND method_id = p_method_id AND is_lasting = p_is_lasting AND run_at <= v_now
+        ORDER BY run_at LIMIT p_rows_max FOR UPDATE SKIP LOCKED
+    LOOP
+        EXIT WHEN p_room = 0;
+        SELECT * INTO r FROM rpcnet.records WHERE id = q.id;
+
+        IF NOT FOUND THEN
+            -- Without its journal, the request would run all steps again.
+            UPDATE rpcnet.requests SET run_at = NULL, error = 'its record was deleted' WHERE id = q.id;
+        ELSIF r.state = 'responded' THEN
+            v_ended := v_ended || q.id;
+        ELSIF r.state = 'running' AND rpcnet.end_of(r) > v_now THEN
+            UPDATE rpcnet.requests SET run_at = v_now + p_lease WHERE id = q.id;
+        ELSE
+            has_new_crash := r.state = 'running' AND r.fence IS DISTINCT FROM q.crashed_fence;
+            UPDATE rpcnet.requests SET run_at = v_now + p_lease, crashes = crashes + has_new_crash::integer, crashed_fence = r.fence
+                WHERE id = q.id RETURNING * INTO request;
+
+            fingerprint := r.fingerprint;
+            value_fingerprint := r.value_fingerprint;
+            p_room := p_room - 1;
+            RETURN NEXT;
+        END IF;
+    END LOOP;
+
+    IF v_ended <> '{}' THEN
+        PERFORM rpcnet.unpin(v_ended, p_kept_min);
+    END IF;
+END $$;

@@ -1,0 +1,114 @@
+//! The part of a store that keeps the open requests of durable methods. It is not part of the API.
+//!
+//! A request is *open* from the [write](super::JournalEntry::opens) before its first step until its record has a response.
+
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use crate::{
+    base::TraceContext,
+    idempotency::values::{RecordId, StoreFuture, share_owner},
+    transport::Identity,
+};
+
+/// The least time for which the result of a durable request is kept. Its caller may have left, and returns later than others.
+pub const DURABLE_RESULT_KEPT_MIN: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Stores open requests, and the times of their next runs.
+///
+/// The record of an open request must not expire. It then has its response for the window, and at least for
+/// [`DURABLE_RESULT_KEPT_MIN`].
+pub trait DurableStore: Send + Sync {
+    /// Creates the table of the requests, if it is missing. A server without durable methods never calls it.
+    fn prepare(&self) -> StoreFuture<'_, ()>;
+
+    /// Returns the request of a record, if it is open.
+    fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>>;
+
+    /// Returns the open requests of `cluster` that are due and have no valid claim, those with the earliest time first.
+    ///
+    /// They are due again after one lease, so other workers get other ones meanwhile. Only the claim of a request excludes these.
+    fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>>;
+
+    /// Sets the next run of a request. Changes nothing if the request waits for an operator.
+    fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()>;
+}
+
+/// All that each run of a durable request gets. It has no token and no metadata.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DurableRequest {
+    /// The name of the cluster whose workers run it.
+    pub cluster: String,
+    /// The name of the method, for operators.
+    pub method: String,
+    /// The id of the method in its records.
+    pub method_id: u64,
+    /// The id that the caller has sent.
+    pub request_id: Uuid,
+    /// The caller to which the request id belongs. It can contain control characters.
+    pub owner: Option<Identity>,
+    /// The identity that the handler sees.
+    pub identity: Option<Identity>,
+    /// The trace of the first call.
+    pub trace: Option<TraceContext>,
+    /// The arguments in JSON.
+    pub arguments: String,
+}
+
+impl DurableRequest {
+    /// Returns the name of the caller, for operators.
+    pub fn caller(&self) -> Option<&str> {
+        share_owner(self.owner.as_ref())
+    }
+}
+
+/// A request that has started a step, and has no result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OpenRequest {
+    /// Its method, caller and arguments.
+    pub request: DurableRequest,
+    /// The fingerprint and the value fingerprint of its record.
+    pub fingerprints: [u128; 2],
+    /// The time until its next run, or `None` if it waits for an operator.
+    pub run_in: Option<Duration>,
+    /// See [`NextRun`].
+    pub history: RunHistory,
+    /// Whether [`DurableStore::take_due`] has just found that the claim of a run has expired, and has counted that crash.
+    pub has_new_crash: bool,
+}
+
+/// The ends of the earlier runs of a request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RunHistory {
+    /// The number of runs that have ended without a result.
+    pub failures: u32,
+    /// The number of runs in a row whose worker has stopped.
+    pub crashes: u32,
+    /// Whether the request has failed for so long that it must not delay other ones.
+    pub is_lasting: bool,
+}
+
+/// The requests that a worker can start now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Demand {
+    /// See [`DurableRequest::method_id`].
+    pub method_id: u64,
+    /// See [`RunHistory::is_lasting`].
+    pub is_lasting: bool,
+    /// Their maximum number.
+    pub room: usize,
+}
+
+/// The state of a request after a run without a result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NextRun {
+    /// The time until the next run, or `None` if the request must wait for an operator.
+    pub run_in: Option<Duration>,
+    /// The runs so far.
+    pub history: RunHistory,
+    /// The step at which the run has stopped, if that is known.
+    pub step: Option<String>,
+    /// The cause, in the form for logs.
+    pub error: String,
+}

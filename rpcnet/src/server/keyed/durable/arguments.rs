@@ -1,0 +1,70 @@
+//! The arguments of a durable request in JSON, which other versions of the service can read.
+
+use std::{
+    borrow::Cow,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use crate::{
+    base::{Executed, Reason, Status},
+    codec::{Codec, Layout, original_message},
+    descriptor::MethodLayout,
+    server::{
+        keyed::execute::json_message,
+        routing::{handler::ReceivedRequest, versions::undecodable_arguments},
+    },
+};
+
+/// The maximum size of the stored arguments. Each run reads them from the store.
+const BYTES_MAX: usize = 1 << 20;
+
+/// Returns the arguments of a call in JSON, or an error if a later run would get other values from it.
+pub(super) fn to_json(method: &MethodLayout, request: &mut ReceivedRequest) -> Result<String, Status> {
+    let layout = &method.arguments;
+
+    // This runs the `Deserialize` and the `Serialize` of the user.
+    let message = match catch_unwind(AssertUnwindSafe(|| layout.write_as_json(&request.payload))) {
+        Ok(Ok(message)) => message,
+        Ok(Err(error)) if !layout.can_decode(&request.payload) => {
+            return Err(undecodable_arguments(method, request, &error));
+        }
+        _ => return Err(changed_by_json()),
+    };
+
+    let json = message.strip_prefix(Codec::JSON_PREFIX).and_then(|json| str::from_utf8(json).ok());
+    let json = json.ok_or_else(changed_by_json)?;
+    if json.len() > BYTES_MAX {
+        return Err(too_large(json.len()));
+    }
+    if value_of(layout, &message) != value_of(layout, &request.payload) {
+        return Err(changed_by_json());
+    }
+
+    request.permits.memory.grow_decoded(json.len())?;
+    Ok(json.to_owned())
+}
+
+/// Returns whether two texts have equal values for this version of the method, as they do if one lacks a field with a default.
+pub(super) fn are_equal(method: &MethodLayout, one: &str, other: &str) -> bool {
+    let layout = &method.arguments;
+    value_of(layout, &json_message(one)) == value_of(layout, &json_message(other))
+}
+
+/// Returns bytes that are equal for messages with equal values.
+fn value_of<'a>(layout: &Layout, message: &'a [u8]) -> Cow<'a, [u8]> {
+    layout.canonical_message(message).map_or_else(|| original_message(message), Cow::Owned)
+}
+
+fn changed_by_json() -> Status {
+    let message = "call rejected: a durable method stores its arguments as JSON, and would read other values from that; use types \
+                   that serialize all their content, and whose defaults do not change";
+    Status::new(Reason::UndecodableArguments, Executed::No, message)
+}
+
+fn too_large(bytes: usize) -> Status {
+    let message = format!(
+        "call rejected: its arguments have {bytes} bytes in JSON, and a durable method stores at most {BYTES_MAX}; upload the \
+         data first, and pass its key"
+    );
+    Status::new(Reason::MessageTooLarge, Executed::No, message)
+}

@@ -1,0 +1,15 @@
+//! Durable methods: once a request has started a step, the workers run it until it has a result.
+//!
+//! A `call` runs as a keyed one, and the write before its first step also stores its `arguments`. The request is then *open*. If the run
+//! ends without a result, the `runner` of any worker starts the next one. Further calls only wait for that.
+
+mod arguments;
+mod call;
+mod runner;
+mod state;
+
+pub(crate) use self::{
+    call::start,
+    runner::continue_requests,
+    state::{DurableCalls, check_store, development_store, prepare_store},
+};
