@@ -1,28 +1,21 @@
-//! A shop of seven processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and retries.
+//! A shop of seven processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and repairs it.
 
-mod order_table;
-mod outbox;
 mod services;
 mod suggestions;
 
-use std::{
-    env, io,
-    process::Stdio,
-    time::{Duration, SystemTime},
-};
+use std::{env, io, process::Stdio, time::Duration};
 
 use rpcnet::prelude::*;
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
 use tokio::{
     process::{Child, Command},
+    sync::Mutex,
     task::JoinSet,
     time::{sleep, timeout},
 };
 
 use crate::{
-    order_table::OrderTable,
-    outbox::Outbox,
     services::{
         Cards, CheckoutClient, CheckoutServer, CurrencyClient, CurrencyServer, PaymentClient, PaymentServer,
         Rates, ShippingClient, ShippingServer, Till, Warehouse,
@@ -34,6 +27,9 @@ const PRICE: u64 = 2_500;
 
 /// The time in which all processes start, also on a busy machine.
 const START_TIME: Duration = Duration::from_secs(10);
+
+/// The time in which checkout finishes its open orders. It runs each of them at least once per minute.
+const RECOVERY_TIME: Duration = Duration::from_secs(90);
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
@@ -74,16 +70,12 @@ async fn show_suggestions(client: ResilientClient) -> rpcnet::Result<()> {
 // ANCHOR_END: suggestions
 
 async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
-    let outbox = Outbox {
-        checkout: CheckoutClient::new(client.clone()),
-        orders: OrderTable::default(),
-        started_at: SystemTime::now(),
-    };
-    tokio::spawn(outbox.clone().retry_periodically());
+    let checkout = CheckoutClient::new(client.clone());
+    let shipping = ShippingClient::new(client.clone());
     let currency = CurrencyClient::new(client.clone());
 
     for cents in [PRICE, 900_000] {
-        let result = outbox.clone().place(Uuid::new_v4(), cents).await;
+        let result = checkout.place(Uuid::new_v4(), cents).await;
         println!("an order of {cents} cents: {}", result.unwrap_or_else(|error| error.to_string()));
     }
 
@@ -93,10 +85,10 @@ async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
 
     let mut calls = JoinSet::new();
     for (number, &id) in (0..).zip(&orders) {
-        let outbox = outbox.clone();
+        let checkout = checkout.clone();
         calls.spawn(async move {
             sleep(number * Duration::from_millis(50)).await;
-            outbox.place(id, PRICE).await
+            checkout.place(id, PRICE).await
         });
     }
     let (results, diagnosis) = tokio::join!(calls.join_all(), client.why("Checkout"));
@@ -105,18 +97,26 @@ async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
     println!("{} fail: {}", errors.len(), errors.first().ok_or("no order has failed")?);
     println!("\n$ rpcnet why Checkout\n{}", diagnosis.trim_end());
 
-    println!("\ncurrency is repaired, and the outbox job finishes the orders");
+    println!("\ncurrency is repaired, and checkout finishes the orders without their callers");
     currency.set_broken(false).await?;
-    while !outbox.orders.select_all().await.is_empty() {
-        sleep(Duration::from_millis(100)).await;
-    }
+    let paid = 1 + orders.len();
+    timeout(RECOVERY_TIME, wait_for_parcels(&shipping, paid)).await?;
 
     // A customer who returns gets the recorded result.
     for &id in &orders {
-        outbox.checkout.place(id, PRICE).await?;
+        checkout.place(id, PRICE).await?;
     }
-    println!("{} orders, {} charges", 1 + orders.len(), PaymentClient::new(client).count().await?);
+
+    let charges = PaymentClient::new(client).count().await?;
+    let parcels = shipping.count().await?;
+    println!("{paid} orders, {charges} charges, {parcels} parcels");
     Ok(())
+}
+
+async fn wait_for_parcels(shipping: &ShippingClient<ResilientClient>, count: usize) {
+    while !shipping.count().await.is_ok_and(|parcels| parcels >= count) {
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 fn start(tier: &str, web: &App) -> io::Result<Child> {
@@ -145,7 +145,10 @@ async fn serve(tier: &str) -> rpcnet::Result<()> {
         })),
         "cache-1" | "cache-2" => app.service(SuggestionsServer::new(Cache::default())),
         "payment" => app.service(PaymentServer::new(Cards::default())),
-        "shipping" => app.service(ShippingServer::new(Warehouse(CurrencyClient::new(client)))),
+        "shipping" => app.service(ShippingServer::new(Warehouse {
+            currency: CurrencyClient::new(client),
+            parcels: Mutex::default(),
+        })),
         "currency" => app.service(CurrencyServer::new(Rates::default())),
         _ => return Err("start the shop without an argument".into()),
     };

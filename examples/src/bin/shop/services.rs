@@ -1,10 +1,15 @@
 //! The services of the shop: checkout calls payment and shipping, and shipping calls currency.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::{
+    collections::{HashMap, HashSet},
+    fmt::Display,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use rpcnet::prelude::*;
 use rpcnet_cluster::ResilientClient;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 
 // ANCHOR: error
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
@@ -15,12 +20,9 @@ pub(crate) enum ShopError {
     Unavailable(String),
 }
 
-impl From<CallError<Self>> for ShopError {
-    fn from(error: CallError<Self>) -> Self {
-        match error {
-            CallError::App(error) => error,
-            other => Self::Unavailable(other.to_string()),
-        }
+impl<E: Display> From<StepError<E>> for ShopError {
+    fn from(error: StepError<E>) -> Self {
+        Self::Unavailable(error.to_string())
     }
 }
 // ANCHOR_END: error
@@ -33,14 +35,20 @@ pub(crate) struct Till {
 // ANCHOR: checkout
 #[rpc_trait]
 pub(crate) trait Checkout {
-    #[rpc(on_unknown = "rerun")]
+    #[rpc(durable)]
     async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<String, ShopError>;
 }
 
 impl Checkout for Till {
     async fn place(&self, ctx: Context, _request_id: Uuid, cents: u64) -> Result<String, ShopError> {
-        let charge = ctx.step("charge", |id| self.payment.charge(id, cents)).await?;
-        let parcel = ctx.step("ship", |id| self.shipping.ship(id, cents)).await?;
+        let charge = match ctx.run_step("charge", |id| self.payment.charge(id, cents)).await {
+            Err(StepError::Failed(CallError::App(ShopError::Declined))) => {
+                return Err(ctx.final_error(ShopError::Declined));
+            }
+            result => result?,
+        };
+
+        let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, cents)).await?;
         Ok(format!("charge {charge}, {parcel}"))
     }
 }
@@ -48,41 +56,61 @@ impl Checkout for Till {
 
 #[rpc_trait]
 pub(crate) trait Payment {
-    /// Returns the number of the charge.
-    async fn charge(&self, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
+    /// Returns the number of the charge. Can run again, because it charges once per request id.
+    #[rpc(on_unknown = "rerun")]
+    async fn charge(&self, request_id: Uuid, cents: u64) -> Result<usize, ShopError>;
 
     #[rpc(read)]
-    async fn count(&self) -> rpcnet::Result<u64>;
+    async fn count(&self) -> rpcnet::Result<usize>;
 }
 
 #[derive(Default)]
 pub(crate) struct Cards {
-    charges: AtomicU64,
+    charges: Mutex<HashMap<Uuid, usize>>,
 }
 
 impl Payment for Cards {
-    async fn charge(&self, _request_id: Uuid, cents: u64) -> Result<u64, ShopError> {
-        if cents > 100_000 { Err(ShopError::Declined) } else { Ok(self.charges.fetch_add(1, Relaxed) + 1) }
+    async fn charge(&self, request_id: Uuid, cents: u64) -> Result<usize, ShopError> {
+        if cents > 100_000 {
+            return Err(ShopError::Declined);
+        }
+
+        let mut charges = self.charges.lock().await;
+        let number = charges.len() + 1;
+        Ok(*charges.entry(request_id).or_insert(number))
     }
 
-    async fn count(&self) -> rpcnet::Result<u64> {
-        Ok(self.charges.load(Relaxed))
+    async fn count(&self) -> rpcnet::Result<usize> {
+        Ok(self.charges.lock().await.len())
     }
 }
 
 #[rpc_trait]
 pub(crate) trait Shipping {
+    /// Can run again, because it sends one parcel per request id.
     #[rpc(on_unknown = "rerun")]
     async fn ship(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<String, ShopError>;
+
+    #[rpc(read)]
+    async fn count(&self) -> rpcnet::Result<usize>;
 }
 
-pub(crate) struct Warehouse(pub(crate) CurrencyClient<ResilientClient>);
+pub(crate) struct Warehouse {
+    pub(crate) currency: CurrencyClient<ResilientClient>,
+    pub(crate) parcels: Mutex<HashSet<Uuid>>,
+}
 
 impl Shipping for Warehouse {
-    async fn ship(&self, ctx: Context, _request_id: Uuid, cents: u64) -> Result<String, ShopError> {
+    async fn ship(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<String, ShopError> {
         // A read needs no id. As a step, its failure does not become the recorded result of `ship`.
-        let pence = ctx.step("customs", |_| self.0.convert(cents)).await?;
+        let pence = ctx.run_step("customs", |_| self.currency.convert(cents)).await?;
+
+        self.parcels.lock().await.insert(request_id);
         Ok(format!("a parcel worth {pence} pence"))
+    }
+
+    async fn count(&self) -> rpcnet::Result<usize> {
+        Ok(self.parcels.lock().await.len())
     }
 }
 
