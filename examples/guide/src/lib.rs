@@ -47,6 +47,8 @@ mod registries;
 mod renaming;
 mod resume;
 mod return_types;
+#[cfg(unix)]
+mod steps;
 mod streams;
 mod tenants;
 mod test_store;

@@ -1,0 +1,96 @@
+//! A durable checkout that stores its orders in PostgreSQL.
+
+use std::{fmt::Display, future::pending};
+
+use rpcnet::prelude::*;
+use rpcnet_app::{App, AppBuilder};
+use rpcnet_postgres::{
+    PostgresSettings, PostgresStore,
+    sqlx::{self, PgPool},
+    test_server::TestPostgres,
+};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Serialize, Deserialize)]
+enum ShopError {
+    Unavailable(String),
+}
+
+impl<E: Display> From<StepError<E>> for ShopError {
+    fn from(error: StepError<E>) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+#[rpc_trait]
+trait Shipping {
+    #[rpc(on_unknown = "rerun")]
+    async fn ship(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<String>;
+}
+
+struct Warehouse;
+
+impl Shipping for Warehouse {
+    async fn ship(&self, _request_id: Uuid, _cents: u64) -> rpcnet::Result<String> {
+        Ok("parcel 9".to_owned())
+    }
+}
+
+#[rpc_trait]
+trait Checkout {
+    #[rpc(durable)]
+    async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<String, ShopError>;
+}
+
+struct Till {
+    shipping: ShippingClient<AnyChannel>,
+    pool: PgPool,
+    store: PostgresStore,
+}
+
+impl Checkout for Till {
+    async fn place(&self, ctx: Context, _request_id: Uuid, cents: u64) -> Result<String, ShopError> {
+        // ANCHOR: complete
+        let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, cents)).await?;
+
+        let mut transaction = self.pool.begin().await.map_err(StepError::Failed)?;
+        let insert = sqlx::query("INSERT INTO orders (parcel) VALUES ($1)").bind(&parcel);
+        insert.execute(&mut *transaction).await.map_err(StepError::Failed)?;
+
+        self.store.complete(&ctx, transaction, Ok(parcel)).await
+        // ANCHOR_END: complete
+    }
+}
+
+async fn wire(settings: AppBuilder, url: &str) -> rpcnet::Result<App> {
+    // ANCHOR: store
+    let store = PostgresStore::connect(url, PostgresSettings::default()).await?;
+    let pool = PgPool::connect(url).await?;
+
+    let server_store = store.clone();
+    let app = settings.with_server(|server| server.store(server_store)).bind().await?;
+
+    let shipping = ShippingClient::new(app.channel());
+    let app = app.service(CheckoutServer::new(Till { shipping, pool, store }));
+    // ANCHOR_END: store
+
+    Ok(app.service(ShippingServer::new(Warehouse)))
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_order_is_stored_once_after_its_query_has_failed() -> rpcnet::Result<()> {
+    let postgres = TestPostgres::spawn();
+    let app = wire(App::from_vars([("RPCNET_LABEL", "checkout")])?, &postgres.url()).await?;
+    let checkout = CheckoutClient::new(app.client());
+    tokio::spawn(app.run_until(pending()));
+
+    let id = Uuid::new_v4();
+    let error = checkout.place(id, 500).await.unwrap_err();
+    assert_eq!(error.reason(), Some(rpcnet::Reason::StepIncomplete));
+
+    postgres.sql("CREATE TABLE orders (parcel text); UPDATE rpcnet.requests SET run_at = now()");
+    assert_eq!(checkout.place(id, 500).await.ok().as_deref(), Some("parcel 9"));
+    assert_eq!(postgres.sql("SELECT parcel FROM orders"), "parcel 9");
+    Ok(())
+}
