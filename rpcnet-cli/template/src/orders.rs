@@ -19,10 +19,12 @@ impl Orders for OrdersService {
     // After a crash, this runs again on another worker, and each finished step returns its recorded
     // result. So put each effect, and each value that can change, into a step, and keep its name.
     async fn place(&self, ctx: Context, _request_id: Uuid, item: String) -> rpcnet::Result<Order> {
-        let Some(cents) = ctx.record_step("price", |_| price_of(&item)).await? else {
+        let Some(cents) = ctx.run_step("price", |_| price_of(&item)).await? else {
             return Ok(Order::UnknownItem);
         };
-        let Some(receipt) = ctx.step("charge", |id| self.payment.charge(id, cents)).await? else {
+
+        let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
+        let Some(receipt) = charge else {
             return Ok(Order::Declined);
         };
         Ok(Order::Paid(receipt))

@@ -23,6 +23,6 @@ impl Payment for PaymentService {
     ) -> rpcnet::Result<Option<Receipt>> {
         // A crash can cause a second call to the provider, but with the same key. An `Err` is not
         // recorded, so that a retry can succeed. A final result, such as a decline, belongs in `Ok`.
-        Ok(ctx.record_step("card", |key| self.cards.charge(key, cents)).await?)
+        Ok(ctx.run_step("card", |key| self.cards.charge(key, cents)).await?)
     }
 }

@@ -176,7 +176,7 @@ impl PostgresStore {
 
     /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
     /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`, unless a rerun has not
-    /// come as far as the [steps](Context::step) of an earlier run.
+    /// come as far as the [steps](Context::run_step) of an earlier run.
     ///
     /// Either the data and the record both exist, and a repeat gets the result, or neither exists. So a method with
     /// `#[rpc(on_unknown = "rerun")]` changes its data exactly once within [`PostgresSettings::window`], even if servers crash or pause.

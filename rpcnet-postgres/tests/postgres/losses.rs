@@ -1,5 +1,7 @@
 //! Steps and retries after events that can lose records.
 
+#![expect(deprecated, reason = "tests `step` and `record_step`")]
+
 use std::time::{Duration, Instant};
 
 use rpcnet::{CallOptions, Code, Reason, prelude::*, store::RecordStore};

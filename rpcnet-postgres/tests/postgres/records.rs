@@ -144,6 +144,7 @@ async fn a_claim_is_durable_unless_both_the_settings_and_the_method_allow_otherw
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+#[expect(deprecated, reason = "tests `record_step`")]
 async fn a_journal_disturbs_no_open_transaction_and_is_removed_only_after_its_request() {
     let postgres = start_postgres();
     let mut server = TestServer::start(&postgres.url()).await;

@@ -318,7 +318,7 @@ pub enum Reason {
     /// The method did not run. Unlike after `Overloaded`, clients neither retry the call nor avoid the server. Make fewer calls, or
     /// wait for [`Status::retry_after`].
     QuotaExceeded,
-    /// A [step](crate::Context::step) of the method has no response, so the request has no result yet.
+    /// A [step](crate::Context::run_step) of the method has no response, so the request has no result yet.
     ///
     /// Its other steps may have run. Retry with the same request id, never with a new one. With [`Code::FailedPrecondition`], a retry
     /// alone does not help: read the message.

@@ -186,7 +186,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Lets these clients call keyed methods as [steps](crate::Context::step). `clients` are [identities](crate::Identity) or
+    /// Lets these clients call keyed methods as [steps](crate::Context::run_step). `clients` are [identities](crate::Identity) or
     /// [patterns](crate::transport::IdentityPattern). The access rules still apply to them.
     ///
     /// The listed clients share the records of all steps, and name the caller in whose share a record counts. They get no other
@@ -389,7 +389,7 @@ impl ServerBuilder {
     /// The server runs no new request meanwhile, but answers repeats from its records. A deployment then runs no repeat twice, if the
     /// grace period is longer than [`CacheLimits::window`]. A new process cannot use the address or the store before the end.
     ///
-    /// It does not save unfinished requests with [steps](crate::Context::step), which need a shared store.
+    /// It does not save unfinished requests with [steps](crate::Context::run_step), which need a shared store.
     pub fn replay_until_expiry(mut self, replay: bool) -> Self {
         self.settings.replay_until_expiry = replay;
         self

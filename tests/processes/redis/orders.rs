@@ -1,5 +1,7 @@
 //! Orders with steps whose tiers share one Redis.
 
+#![expect(deprecated, reason = "tests `step` and `record_step`")]
+
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},

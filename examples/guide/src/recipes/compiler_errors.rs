@@ -82,7 +82,7 @@ impl Checkout for Till {
 
         // ANCHOR: options
         let bank = self.bank.with(options); // outside of the closure
-        let result = ctx.step("pay", |id| bank.pay(id, cents)).await;
+        let result = ctx.run_step("pay", |id| bank.pay(id, cents)).await;
         // ANCHOR_END: options
 
         // ANCHOR: string

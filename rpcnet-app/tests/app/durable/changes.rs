@@ -28,6 +28,7 @@ trait OldCheckout {
     async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
 }
 
+#[expect(deprecated, reason = "tests `step`")]
 impl OldCheckout for Tiers {
     async fn place(&self, ctx: Context, _: Uuid, cents: u64) -> Outcome {
         ctx.step("charge", |id| self.charge(id, cents)).await.map_err(StepError::Failed)?;
@@ -154,6 +155,7 @@ async fn a_worker_without_the_attribute_finishes_an_open_order_for_its_caller() 
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "tests `step`")]
 async fn a_step_that_only_reads_opens_the_order() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, _| async move {

@@ -75,6 +75,7 @@ impl Vault for ResilientClient {
         Ok(())
     }
 
+    #[expect(deprecated, reason = "tests `step`")]
     async fn rotate(&self, ctx: Context, _: Uuid, token: String) -> rpcnet::Result<()> {
         let vault = VaultClient::new(self.clone());
         Ok(ctx.step("read", |_| vault.read(token.clone())).await?)

@@ -1,5 +1,7 @@
 //! Orders with steps, whose checkout is replaced before their retry.
 
+#![expect(deprecated, reason = "tests `step` and `record_step`")]
+
 mod changed_code;
 mod costs;
 mod futures;

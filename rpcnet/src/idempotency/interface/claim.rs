@@ -41,7 +41,7 @@ pub struct Claim {
     /// Whether a record with an unknown outcome yields [`ClaimResult::OutcomeUnknown`] despite `rerun_on_unknown`. The server claims
     /// again without it once the holder has had time to renew. If a store ignores it, its own stalls can cause reruns.
     pub defers_takeover: bool,
-    /// Whether the request is a [step](crate::Context::step). A full store with journals should accept some further steps, because their
+    /// Whether the request is a [step](crate::Context::run_step). A full store with journals should accept some further steps, because their
     /// requests hold its room until they have finished.
     pub is_step: bool,
     /// Whether the method is durable, so that the record must not expire while its request is open. Only a store with such requests

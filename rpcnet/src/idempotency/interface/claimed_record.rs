@@ -43,7 +43,7 @@ impl ClaimedRecord {
     /// # Errors
     ///
     /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`. Returns
-    /// [`StoreError::Unavailable`] while a [step](crate::Context::step) has no response, and before a rerun has come as far as the
+    /// [`StoreError::Unavailable`] while a [step](crate::Context::run_step) has no response, and before a rerun has come as far as the
     /// effects of earlier runs. An `Err` that is committed there would refuse a paid order for good.
     pub fn from_context(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
         context

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{claim::Claim, durable_store::DurableRequest};
 use crate::idempotency::values::{RecordId, StoreFuture, StoredResponse};
 
-/// Stores the journals from which reruns replay their [steps](crate::Context::step).
+/// Stores the journals from which reruns replay their [steps](crate::Context::run_step).
 ///
 /// A journal is a list of entries. It needs no room within the limits of the store, and lasts until its record has a response or is
 /// removed.

@@ -83,7 +83,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Returns the journals of the store. With the default, `None`, a rerun on another server must ask the service of each
-    /// [step](crate::Context::step) again, and fails if one has no record left.
+    /// [step](crate::Context::run_step) again, and fails if one has no record left.
     fn journals(&self) -> Option<&dyn JournalStore> {
         None
     }

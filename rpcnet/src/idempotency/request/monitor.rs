@@ -35,7 +35,7 @@ impl KeyedCallMonitor {
         self.0.get().and_then(Weak::upgrade).is_some_and(|records| !records.is_shared())
     }
 
-    /// Returns the number of runs that have ended without a result after a [step](crate::Context::step) with an effect.
+    /// Returns the number of runs that have ended without a result after a [step](crate::Context::run_step) with an effect.
     pub fn unfinished_runs(&self) -> u64 {
         self.0.get().and_then(Weak::upgrade).map_or(0, |records| records.unfinished.runs())
     }

@@ -35,6 +35,7 @@ impl Context {
     /// [`record_step`](Self::record_step) for that.
     ///
     /// ```
+    /// # #![allow(deprecated)]
     /// # use rpcnet::prelude::*;
     /// # #[rpc_trait]
     /// # trait Bank {
@@ -51,6 +52,7 @@ impl Context {
     ///
     /// Each other error leaves the request incomplete, and so does dropping the future. Further steps and commits then fail, the result
     /// of the handler is discarded, and its caller gets [`Reason::StepIncomplete`].
+    #[deprecated(since = "0.2.5", note = "use `run_step`, which stores the value of its function")]
     pub async fn step<T, E, F>(&self, name: &str, mut call: impl FnMut(Uuid) -> F) -> Result<T, CallError<E>>
     where
         F: Future<Output = Result<T, CallError<E>>>,
@@ -118,6 +120,7 @@ impl Context {
     /// its response, and keep their own ids. They and the calls of plain methods are sent again whenever the future runs again.
     ///
     /// ```
+    /// # #![allow(deprecated)]
     /// # use rpcnet::prelude::*;
     /// # async fn post_charge(_: Uuid, _: u64) -> std::io::Result<Option<String>> { Ok(None) }
     /// async fn order(ctx: Context) -> rpcnet::Result<String> {
@@ -130,6 +133,7 @@ impl Context {
     ///
     /// An error of the future counts as a passing failure with an unknown outcome, so return a final answer such as "declined" in
     /// `Ok`. Each error leaves the request incomplete, and its caller gets [`Reason::StepIncomplete`].
+    #[deprecated(since = "0.2.5", note = "use `run_step`, which takes any error type and has a timeout")]
     pub async fn record_step<T, F>(&self, name: &str, run: impl FnOnce(Uuid) -> F) -> Result<T, Status>
     where
         T: Serialize + DeserializeOwned,

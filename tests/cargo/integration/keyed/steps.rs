@@ -1,6 +1,8 @@
 //! Steps, and the errors of other nested calls. The scenario `orders` of `resilience` tests steps in a cluster with faults, and
 //! `orders` in `rpcnet-app` tests their journals.
 
+#![expect(deprecated, reason = "tests `step`")]
+
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,

@@ -261,6 +261,7 @@ struct Welcome {
     is_upgraded: bool,
 }
 
+#[expect(deprecated, reason = "tests `step`")]
 impl Signup for Welcome {
     async fn register(&self, ctx: Context, _: Uuid) -> rpcnet::Result<u32> {
         if self.is_upgraded {

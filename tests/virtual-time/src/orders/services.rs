@@ -1,5 +1,7 @@
 //! The tiers of the shop. No handler looks for an earlier row, so each repeated effect is visible.
 
+#![expect(deprecated, reason = "tests `step` and `record_step`")]
+
 use std::{
     sync::{
         Arc,

@@ -1,5 +1,7 @@
 //! The services of the shop: checkout calls payment and shipping in two steps.
 
+#![allow(deprecated, reason = "this file also compiles with releases that lack `run_step`")]
+
 use std::time::Duration;
 
 use rpcnet::{Result, prelude::*};
