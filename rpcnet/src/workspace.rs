@@ -76,8 +76,8 @@ pub use crate::idempotency::{Batch, Batches, StoreUrl, namespace_name, warn_abou
 // node of a worker decides whether it continues them.
 pub use crate::{
     idempotency::{
-        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, MemoryRecords, NextRun, OpenRequest,
-        RunHistory,
+        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, EndedRequest, Lane, MemoryRecords,
+        NextRun, OpenRequest, RunHistory,
     },
     server::keyed::node::DurableHost,
 };

@@ -15,7 +15,7 @@ use rpcnet::{
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
     transport::memory::MemoryHost,
-    workspace::{Demand, DurableStore, MemoryRecords, NextRun, OpenRequest},
+    workspace::{Demand, DurableStore, EndedRequest, MemoryRecords, NextRun, OpenRequest},
 };
 use serde::Serialize;
 use tokio::time::sleep;
@@ -249,6 +249,10 @@ impl DurableStore for TestStore {
 
     fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
         self.run(move |table| Ok(table.find_open(record)))
+    }
+
+    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>> {
+        self.run(move |table| Ok(table.find_ended(record)))
     }
 
     fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {

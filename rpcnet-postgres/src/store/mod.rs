@@ -25,7 +25,7 @@ use rpcnet::{
         Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
-    workspace::{Demand, DurableStore, LastingFault, NextRun, OpenRequest, StoreUrl},
+    workspace::{Demand, DurableStore, EndedRequest, LastingFault, NextRun, OpenRequest, StoreUrl},
 };
 use serde::Serialize;
 use sqlx::{PgPool, Postgres, Transaction};
@@ -356,6 +356,10 @@ impl DurableStore for PostgresStore {
 
     fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
         Box::pin(async move { Ok(self.records.requests.find_open(record).await?) })
+    }
+
+    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>> {
+        Box::pin(async move { Ok(self.records.requests.find_ended(record).await?) })
     }
 
     fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {

@@ -1,5 +1,5 @@
 -- The requests of durable methods, from the write before their first step until a sweep finds their response. Their journals are in
--- rpcnet.records, and only this release touches this table: a request is open as long as its record has no response.
+-- rpcnet.records, and earlier releases need not touch this table: a request is open as long as its record has no response.
 CREATE TABLE rpcnet.requests (
     id uuid PRIMARY KEY,            -- that of its record
     cluster text NOT NULL,
@@ -14,16 +14,21 @@ CREATE TABLE rpcnet.requests (
     crashes bigint NOT NULL DEFAULT 0,  -- the runs in a row whose worker has stopped
     step text,                      -- where the last run has stopped
     error text,
-    is_lasting boolean NOT NULL DEFAULT false,
+    lane smallint NOT NULL DEFAULT 0,   -- 0 without a failure, 1 with a recent one, 2 with a lasting one
     crashed_fence bigint,           -- the last run that is counted in crashes
     method_id bigint NOT NULL,
     owner bytea,                    -- these two names are in UTF-8, and can contain NUL
     identity bytea
 );
-CREATE INDEX ON rpcnet.requests (cluster, method_id, is_lasting, run_at);
+CREATE INDEX ON rpcnet.requests (cluster, method_id, lane, run_at);
 
 CREATE VIEW rpcnet.open_requests AS
     SELECT q.* FROM rpcnet.requests q WHERE NOT EXISTS (SELECT FROM rpcnet.records r WHERE r.id = q.id AND r.state = 'responded');
+
+-- The arguments of an ended request are a further row of rpcnet.records with this id, so that they expire together with its response.
+CREATE FUNCTION rpcnet.arguments_id(p_id uuid) RETURNS uuid LANGUAGE sql IMMUTABLE AS $$
+    SELECT encode(substr(sha256(uuid_send(p_id)), 1, 16), 'hex')::uuid
+$$;
 
 -- The claim of a durable request pins its record: it sets check_at to 1000 years ahead, so that rpcnet.expire of no release looks at
 -- it. This function unpins those records of p_ids that have a response, or have passed their window without a step. It also deletes
@@ -47,7 +52,12 @@ BEGIN
         RETURNING id
     ) SELECT array_agg(id) INTO v_ended FROM unpinned;
 
-    DELETE FROM rpcnet.requests WHERE id = ANY (v_ended);
+    WITH ended AS (DELETE FROM rpcnet.requests WHERE id = ANY (v_ended) RETURNING id, arguments)
+    INSERT INTO rpcnet.records
+        SELECT rpcnet.arguments_id(id), r.fingerprint, r.value_fingerprint, r.fence, 0, r.ends_at, r.ends_at + r.kept_for, r.kept_for,
+            false, 'arguments', convert_to(ended.arguments, 'UTF8')
+        FROM ended JOIN rpcnet.records r USING (id)
+        ON CONFLICT (id) DO UPDATE SET fence = excluded.fence, ends_at = excluded.ends_at, response = excluded.response;
     RETURN coalesce(cardinality(v_ended), 0);
 END $$;
 
@@ -69,8 +79,9 @@ BEGIN
 END $$;
 
 -- Returns up to p_room open requests that are due and have no valid claim. Each request that it looks at is due again after p_lease.
+-- If it stops at p_rows_max, a last row of NULLs shows that more can be due.
 CREATE FUNCTION rpcnet.take_requests(
-    p_cluster text, p_method_id bigint, p_is_lasting boolean, p_room integer, p_rows_max integer, p_lease interval, p_kept_min interval
+    p_cluster text, p_method_id bigint, p_lane integer, p_room integer, p_rows_max integer, p_lease interval, p_kept_min interval
 ) RETURNS TABLE (request rpcnet.requests, fingerprint uuid, value_fingerprint uuid, has_new_crash boolean)
 LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET lock_timeout = '500ms' AS $$
 DECLARE
@@ -80,10 +91,11 @@ DECLARE
     r rpcnet.records;
 BEGIN
     FOR q IN SELECT * FROM rpcnet.requests
-        WHERE cluster = p_cluster AND method_id = p_method_id AND is_lasting = p_is_lasting AND run_at <= v_now
+        WHERE cluster = p_cluster AND method_id = p_method_id AND lane = p_lane AND run_at <= v_now
         ORDER BY run_at LIMIT p_rows_max FOR UPDATE SKIP LOCKED
     LOOP
         EXIT WHEN p_room = 0;
+        p_rows_max := p_rows_max - 1;
         SELECT * INTO r FROM rpcnet.records WHERE id = q.id;
 
         IF NOT FOUND THEN
@@ -107,5 +119,8 @@ BEGIN
 
     IF v_ended <> '{}' THEN
         PERFORM rpcnet.unpin(v_ended, p_kept_min);
+    END IF;
+    IF p_rows_max = 0 AND p_room > 0 THEN
+        RETURN QUERY SELECT NULL::rpcnet.requests, NULL::uuid, NULL::uuid, NULL::boolean;
     END IF;
 END $$;

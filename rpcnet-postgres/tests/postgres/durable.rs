@@ -2,7 +2,12 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use rpcnet::{Identity, Reason, layer::AuthorizeLayer, prelude::*, workspace::DurableHost};
+use rpcnet::{
+    Identity, Reason,
+    layer::AuthorizeLayer,
+    prelude::*,
+    workspace::{Demand, DurableHost, DurableStore, Lane},
+};
 use rpcnet_postgres::{
     PostgresStore,
     sqlx::{self, AssertSqlSafe, PgPool},
@@ -404,6 +409,87 @@ async fn only_a_server_with_a_durable_method_needs_the_table() {
     let mut worker = Worker::start(&url).await;
     worker.open_order().await;
     worker.finish_order().await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn one_query_finds_a_due_request_behind_many_ended_ones() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    worker.open_order().await;
+    make_due(&postgres);
+
+    // Their pins come after those of many open requests, so the sweep does not reach them.
+    for (years, state, method_id) in [
+        (998, "unknown", "1"),
+        (999, "responded", "(SELECT max(method_id) FROM rpcnet.requests WHERE method = 'Orders/place')"),
+    ] {
+        update(
+            &postgres,
+            &format!(
+                "WITH pinned AS (INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, 1, now(), \
+                 clock_timestamp() + '{years} years', '1h', false, '{state}' FROM generate_series(1, 1600) RETURNING id) \
+             INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id, lane) \
+                 SELECT id, 'prod', '', id, '{{}}', now(), now() - interval '1h', {method_id}, 1 FROM pinned"
+            ),
+        );
+    }
+
+    let method_id: i64 =
+        postgres.sql("SELECT method_id FROM rpcnet.requests WHERE method = 'Orders/place'").parse().unwrap();
+    let demand = Demand { method_id: method_id.cast_unsigned(), lane: Lane::Recent, room: 1 };
+    let taken = worker.store.take_due("prod", &[demand]).await.unwrap();
+
+    assert_eq!(Vec::from_iter(taken.iter().map(|open| open.request.request_id)), [ID]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_retry_with_a_further_field_gets_the_result_before_and_after_the_sweep() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Cart {
+        cents: i64,
+    }
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct NewCart {
+        cents: i64,
+        #[serde(default)]
+        is_gift: bool,
+    }
+
+    #[rpc_trait]
+    trait Carts {
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid, cart: Cart) -> Result<i64, PayError> {
+            Ok(ctx
+                .run_step("charge", |_| async { Payment::Ok(cart.cents + i64::from(request_id.is_nil())) })
+                .await?)
+        }
+    }
+    #[rpc_trait(name = "Carts")]
+    trait NewCarts {
+        #[rpc(durable)]
+        async fn buy(&self, request_id: Uuid, cart: NewCart) -> Result<i64, PayError> {
+            panic!("{request_id} runs again with {}", cart.cents)
+        }
+    }
+    impl Carts for () {}
+    impl NewCarts for () {}
+
+    let postgres = start_postgres();
+    let store = PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
+    let options = || CallOptions::new().timeout(PATIENCE);
+
+    let old = Server::builder().service(CartsServer::new(())).store(store.clone()).in_process().unwrap();
+    CartsClient::new(old).with(options()).buy(ID, Cart { cents: 5 }).await.unwrap();
+
+    let new = Server::builder().service(NewCartsServer::new(())).store(store).in_process().unwrap();
+    let carts = NewCartsClient::new(new).with(options());
+    for _ in 0..2 {
+        assert_eq!(carts.buy(ID, NewCart { cents: 5, is_gift: false }).await.unwrap(), 5);
+        assert_eq!(reason(carts.buy(ID, NewCart { cents: 5, is_gift: true }).await), Reason::RequestIdReused);
+        wait_until(&postgres, "count(*) = 0 FROM rpcnet.requests").await;
+    }
 }
 
 #[test]

@@ -92,3 +92,27 @@ async fn orders_that_fail_for_ever_do_not_delay_one_that_has_failed_once() {
     sleep(3 * SECOND).await;
     shop.assert_books(&[BACKLOG + 1], 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_backlog_of_steps_that_hang_does_not_delay_an_order_after_a_crash() {
+    let order = |ctx: Context, tiers: Tiers, cents| async move {
+        if cents <= BACKLOG {
+            sleep(30 * SECOND * u32::from(ctx.is_rerun())).await;
+            return failing_order(ctx, tiers, cents).await;
+        }
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        sleep(SECOND).await;
+        ctx.run_step("ship", |id| tiers.ship(id)).await?;
+        Ok(cents)
+    };
+    let mut shop = Shop::start().await;
+    shop.deploy(order).await;
+    shop.open_backlog().await;
+
+    tokio::time::timeout(SECOND / 2, shop.place(BACKLOG + 1)).await.unwrap_err();
+    let killed_at = Instant::now();
+    shop.deploy(order).await;
+
+    tokio::time::sleep_until(killed_at + 15 * SECOND).await;
+    shop.assert_books(&[BACKLOG + 1], 1);
+}

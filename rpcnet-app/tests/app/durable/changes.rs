@@ -96,7 +96,9 @@ async fn a_retry_with_a_further_field_that_has_its_default_gets_the_result() {
     assert_eq!(error.reason(), Some(Reason::RequestIdReused));
 
     shop.set_warehouse_down(false);
-    assert_eq!(carts.buy(ID, Cart { cents: 5, is_gift: false }).await.unwrap(), 5);
+    for _state in ["open", "ended"] {
+        assert_eq!(carts.buy(ID, Cart { cents: 5, is_gift: false }).await.unwrap(), 5);
+    }
     shop.assert_books(&[5], 1);
 }
 
@@ -209,4 +211,93 @@ async fn an_unanswered_step_is_not_repeated_after_its_method_has_got_an_optional
 
     shop.assert_finished_within(MINUTE).await;
     shop.assert_books(&[5], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_continues_after_its_method_was_renamed_with_an_alias() {
+    #[rpc_trait(name = "Checkout")]
+    trait Aliased {
+        #[rpc(durable, alias = "place")]
+        async fn order(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
+    }
+    impl Aliased for Tiers {
+        async fn order(&self, ctx: Context, _: Uuid, cents: u64) -> Outcome {
+            plain_order(ctx, self.clone(), cents).await
+        }
+    }
+
+    let mut shop = Shop::with_open_order().await;
+    shop.kill();
+    shop.add_service(AliasedServer::new).await;
+
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_does_not_lose_an_argument_that_was_renamed_beside_a_new_one() {
+    #[rpc_trait(name = "Checkout")]
+    trait Renamed {
+        #[rpc(durable)]
+        async fn place(
+            &self,
+            ctx: Context,
+            request_id: Uuid,
+            cents: u64,
+            text: Option<String>,
+            gift: Option<bool>,
+        ) -> Result<u64, ShopError>;
+    }
+    impl Renamed for Tiers {
+        async fn place(
+            &self,
+            ctx: Context,
+            _: Uuid,
+            cents: u64,
+            _: Option<String>,
+            _: Option<bool>,
+        ) -> Outcome {
+            plain_order(ctx, self.clone(), cents).await
+        }
+    }
+
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.add_service(NewCheckoutServer::new).await;
+    NewCheckoutClient::new(shop.client.clone()).place(ID, 5, Some("ring twice".into())).await.unwrap_err();
+
+    shop.kill();
+    shop.set_warehouse_down(false);
+    shop.add_service(RenamedServer::new).await;
+
+    sleep(5 * MINUTE).await;
+    shop.assert_books(&[5], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_from_before_the_attribute_gets_its_result_although_its_arguments_are_too_large() {
+    #[rpc_trait(name = "Files")]
+    trait OldFiles {
+        #[rpc(on_unknown = "rerun")]
+        async fn import(&self, request_id: Uuid, file: String) -> rpcnet::Result<usize> {
+            Ok(file.len() + usize::from(request_id.is_nil()))
+        }
+    }
+    #[rpc_trait]
+    trait Files {
+        #[rpc(durable)]
+        async fn import(&self, request_id: Uuid, file: String) -> rpcnet::Result<usize> {
+            panic!("{request_id} runs again with {} bytes", file.len())
+        }
+    }
+    impl OldFiles for () {}
+    impl Files for () {}
+
+    discard_other_logs();
+    let store = TestStore::new("files");
+    let old = Server::builder().service(OldFilesServer::new(())).store(store.clone()).in_process().unwrap();
+    let new = Server::builder().service(FilesServer::new(())).store(store).in_process().unwrap();
+
+    let file = "f".repeat(2 << 20);
+    let first = OldFilesClient::new(old).import(ID, file.clone()).await.unwrap();
+    assert_eq!(FilesClient::new(new).import(ID, file).await.unwrap(), first);
 }

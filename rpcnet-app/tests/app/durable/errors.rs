@@ -105,16 +105,35 @@ async fn the_mark_is_ignored_before_a_rerun_has_reached_the_earlier_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_further_step_removes_the_mark() {
+async fn the_mark_applies_only_to_its_own_error() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, cents| async move {
-        let _ = ctx.final_error(ShopError::Declined);
         ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        Some(cents).ok_or(ctx.final_error(ShopError::Declined))?;
         Err(ShopError::Unavailable("no connection".into()))
     })
     .await;
 
     shop.assert_continued(5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_also_works_for_an_untyped_error_of_a_method_that_is_not_durable() {
+    #[rpc_trait]
+    trait Labels {
+        #[rpc(keyed, on_unknown = "rerun")]
+        async fn buy(&self, ctx: Context, is_final: bool) -> rpcnet::Result<u64> {
+            let error = ctx.run_step("label", |_| provider_declines()).await.unwrap_err();
+            Err(if is_final { ctx.final_error(error.into()) } else { error.into() })
+        }
+    }
+    impl Labels for () {}
+
+    discard_other_logs();
+    let labels = LabelsClient::in_process(());
+
+    assert!(matches!(labels.buy(true).await, Err(CallError::App(_))));
+    assert_eq!(labels.buy(false).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,8 +146,9 @@ async fn a_refund_can_follow_the_error_of_a_keyed_method() {
         else {
             panic!()
         };
+        let declined = ctx.final_error(declined);
         ctx.run_step("refund", |id| tiers.refund(id)).await?;
-        Err(ctx.final_error(declined))
+        Err(declined)
     })
     .await;
 

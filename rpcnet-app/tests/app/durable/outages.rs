@@ -239,3 +239,38 @@ async fn another_cluster_with_the_same_store_leaves_the_order_alone() {
     shop.deploy(plain_order).await;
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_has_lost_its_claim_starts_no_step() {
+    let mut shop = Shop::start().await;
+    let mails = Arc::new(Mutex::new(0));
+    let order = |wait: Duration, can_mail: bool| {
+        let mails = Arc::clone(&mails);
+        move |ctx: Context, _, cents| {
+            let mails = Arc::clone(&mails);
+            async move {
+                sleep(wait).await;
+                let mail = |_| {
+                    *mails.lock() += u32::from(can_mail);
+                    std::future::ready(if can_mail { Ok(cents) } else { Err(ShopError::Declined) })
+                };
+                Ok(ctx.run_step("mail", mail).await?)
+            }
+        }
+    };
+    shop.deploy(order(Duration::ZERO, false)).await;
+    shop.assert_continued(5).await;
+
+    // This worker reads the journal, and is then cut off.
+    shop.deploy(order(MINUTE, true)).await;
+    while shop.runs() < 2 {
+        sleep(SECOND).await;
+    }
+    shop.checkouts[1].cut_off();
+
+    let script = shop.script(order(Duration::ZERO, true));
+    let _third = start_app(shop.next_checkout(), |tiers| CheckoutServer::new(script(tiers))).await;
+    sleep(2 * MINUTE).await;
+
+    assert_eq!((*mails.lock(), shop.store.open_requests()), (1, 0));
+}

@@ -13,8 +13,8 @@ async fn each_run_gets_the_first_value_and_a_failed_step_keeps_its_id() {
         let log = Arc::clone(&log);
         async move {
             // The fallback gives another value once the warehouse is back.
-            let stock = async { Ok::<_, ShopError>(tiers.stock().await.unwrap_or(0)) };
-            let stock = ctx.run_step("stock", |_| stock).await?;
+            let read = |_| async { Ok::<_, ShopError>(tiers.stock().await.unwrap_or(0)) };
+            let stock = ctx.run_step("stock", read).await?;
 
             ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
             let ship = |id| {
@@ -100,7 +100,7 @@ async fn a_step_can_repeat_its_keyed_call_but_make_no_second_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn values_beyond_4_mib_are_an_error() {
+async fn a_step_whose_value_exceeds_4_mib_does_not_run_again_without_an_operator() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, _, cents| async move {
         for name in ["front", "back"] {
@@ -110,7 +110,11 @@ async fn values_beyond_4_mib_are_an_error() {
     })
     .await;
 
-    assert_contains(shop.assert_continued(5).await, &[r#"step "back""#, "4 MiB"]);
+    let error = shop.place(5).await.unwrap_err();
+    assert_contains(error.to_string(), &["waits for an operator", r#"step "back""#, "4 MiB"]);
+
+    sleep(5 * MINUTE).await;
+    assert_eq!((shop.runs(), shop.store.open_requests()), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 //!
 //! A request is *open* from the [write](super::JournalEntry::opens) before its first step until its record has a response.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use uuid::Uuid;
 
@@ -26,6 +26,10 @@ pub trait DurableStore: Send + Sync {
     /// Returns the request of a record, if it is open.
     fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>>;
 
+    /// Returns the arguments of a request that was open, as long as its record has its response. A retry with another version of them
+    /// is compared with these.
+    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>>;
+
     /// Returns the open requests of `cluster` that are due and have no valid claim, those with the earliest time first.
     ///
     /// They are due again after one lease, so other workers get other ones meanwhile. Only the claim of a request excludes these.
@@ -36,7 +40,7 @@ pub trait DurableStore: Send + Sync {
 }
 
 /// All that each run of a durable request gets. It has no token and no metadata.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct DurableRequest {
     /// The name of the cluster whose workers run it.
     pub cluster: String,
@@ -63,6 +67,16 @@ impl DurableRequest {
     }
 }
 
+/// Omits the arguments, because programs log their `Context`.
+impl fmt::Debug for DurableRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableRequest")
+            .field("method", &self.method)
+            .field("request_id", &self.request_id)
+            .finish_non_exhaustive()
+    }
+}
+
 /// A request that has started a step, and has no result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenRequest {
@@ -78,6 +92,15 @@ pub struct OpenRequest {
     pub has_new_crash: bool,
 }
 
+/// A request that was open, and has its result.
+#[derive(Clone)]
+pub struct EndedRequest {
+    /// See [`DurableRequest::arguments`].
+    pub arguments: String,
+    /// See [`OpenRequest::fingerprints`].
+    pub fingerprints: [u128; 2],
+}
+
 /// The ends of the earlier runs of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RunHistory {
@@ -85,8 +108,29 @@ pub struct RunHistory {
     pub failures: u32,
     /// The number of runs in a row whose worker has stopped.
     pub crashes: u32,
-    /// Whether the request has failed for so long that it must not delay other ones.
-    pub is_lasting: bool,
+    /// The time since its first step. A store only returns it.
+    pub age: Duration,
+    /// The lane in which it waits.
+    pub lane: Lane,
+}
+
+/// The requests of one method that wait for their runs together. A backlog in one lane does not delay the others.
+///
+/// With one lane, 10 000 requests that wait for a deployment would delay an order whose worker has just crashed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// No run has failed, so the request is due only after a crash. Stores keep these numbers.
+    #[default]
+    Unfailed = 0,
+    /// Its runs have failed for a short time.
+    Recent = 1,
+    /// Its runs have failed for a long time.
+    Lasting = 2,
+}
+
+impl Lane {
+    /// In the order of their numbers.
+    pub const ALL: [Self; 3] = [Self::Unfailed, Self::Recent, Self::Lasting];
 }
 
 /// The requests that a worker can start now.
@@ -94,10 +138,17 @@ pub struct RunHistory {
 pub struct Demand {
     /// See [`DurableRequest::method_id`].
     pub method_id: u64,
-    /// See [`RunHistory::is_lasting`].
-    pub is_lasting: bool,
+    /// The lane of the requests.
+    pub lane: Lane,
     /// Their maximum number.
     pub room: usize,
+}
+
+impl Demand {
+    /// Returns whether a request has this method and this lane.
+    pub fn includes(&self, open: &OpenRequest) -> bool {
+        (self.method_id, self.lane) == (open.request.method_id, open.history.lane)
+    }
 }
 
 /// The state of a request after a run without a result.

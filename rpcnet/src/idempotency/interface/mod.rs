@@ -12,7 +12,8 @@ pub use self::{
     claim::{Claim, ClaimResult, RecordState},
     claimed_record::ClaimedRecord,
     durable_store::{
-        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, NextRun, OpenRequest, RunHistory,
+        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, EndedRequest, Lane, NextRun,
+        OpenRequest, RunHistory,
     },
     journal_store::{JournalEntry, JournalStore},
     record_store::RecordStore,

@@ -68,9 +68,13 @@ pub(crate) async fn wait_for_run(
     let Some(run_in) = open.run_in else { return Err(statuses::waits_for_operator()) };
     let claim = claim_of(records, key, open.fingerprints);
 
-    let due_at = now() + run_in.min(give_up_at.saturating_duration_since(now()));
+    if run_in > give_up_at.saturating_duration_since(now()) {
+        return Err(statuses::continued_by_workers());
+    }
+
+    let due_at = now() + run_in;
     let mut has_run = false;
-    while due_at < give_up_at {
+    loop {
         let read_at = match records.read_record(&claim).await {
             Ok(RecordState::Responded(response)) => return Ok(response),
             Ok(RecordState::ResponseDiscarded) => {

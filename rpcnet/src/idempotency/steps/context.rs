@@ -163,7 +163,8 @@ impl Context {
                 return Err(step.fail_for_now(error.error_text(None)));
             }
             (_, calls) if calls.lacks_keyed_response => {
-                return Err(step.fail_for_now(statuses::hidden_failure().to_string()));
+                let cause = statuses::hidden_failure().to_string();
+                return Err(step.run().fail(step.index, statuses::passing_error(name), Some(cause)));
             }
             (Ok(value), _) => Codec::Json.encode(&value).map_err(|error| step.fail_as_unreadable(error))?,
         };

@@ -6,7 +6,6 @@ use parking_lot::Mutex;
 
 use crate::{
     base::MethodId,
-    descriptor::MethodLayout,
     idempotency::interface::{DurableRequest, RunHistory},
 };
 
@@ -14,7 +13,6 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct DurableRun {
     pub(crate) request: Arc<DurableRequest>,
-    pub(crate) method: &'static MethodLayout,
     /// `Some` if the request is open, and a runner has started this run.
     pub(crate) history: Option<RunHistory>,
     pub(crate) warned_calls: WarnedCalls,

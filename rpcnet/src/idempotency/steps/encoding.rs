@@ -63,9 +63,15 @@ pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response
         return None;
     }
 
-    let json = match Codec::of_message(&response.payload) {
-        Codec::Json => response.payload.clone(),
-        Codec::Named => named_to_json(&response.payload).ok()?,
+    let json = response_as_json(method, response)?;
+    Some(StoredResponse::new(&Response::new(response.kind, json)).to_bytes().into())
+}
+
+/// Returns `None` if the response has no equal form in JSON.
+pub(super) fn response_as_json(method: Option<&MethodLayout>, response: &Response) -> Option<Bytes> {
+    match Codec::of_message(&response.payload) {
+        Codec::Json => Some(response.payload.clone()),
+        Codec::Named => named_to_json(&response.payload).ok(),
         Codec::Bincode => {
             let layout = layout_of(method?, response);
             let value_of = |message: &Bytes| {
@@ -73,10 +79,9 @@ pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response
             };
 
             // A type can redact its value in JSON only.
-            to_json(layout, response).filter(|json| value_of(json) == value_of(&response.payload))?
+            to_json(layout, response).filter(|json| value_of(json) == value_of(&response.payload))
         }
-    };
-    Some(StoredResponse::new(&Response::new(response.kind, json)).to_bytes().into())
+    }
 }
 
 /// Returns `None` if this version of the method cannot read the response.

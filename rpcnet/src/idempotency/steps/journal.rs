@@ -209,6 +209,11 @@ impl Journal {
         std::iter::successors(next.get(&None), |step| next.get(&Some(**step))).copied().collect()
     }
 
+    /// Puts a step into the next entry, also if it has not changed.
+    pub(super) fn rewrite_step(&mut self, step: usize) {
+        self.changed.insert(step);
+    }
+
     fn step_mut(&mut self, step: usize) -> &mut Step {
         self.changed.insert(step);
         &mut self.steps[step]

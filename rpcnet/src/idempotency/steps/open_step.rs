@@ -118,6 +118,11 @@ impl OpenStep {
     /// Stores the start of the step's future, before it is polled.
     pub(super) async fn start_future(&self, index: CallIndex) -> Result<(), Status> {
         self.run().start_effect(UnixTime::now(), self.index, index, None);
+
+        // In a rerun, the journal can have that start already. Only a write shows whether this run still has its claim.
+        if self.kind == StepKind::Value {
+            self.run().journal.rewrite_step(self.index);
+        }
         self.save().await?;
         self.run().send(index);
         Ok(())
@@ -136,12 +141,17 @@ impl OpenStep {
                 "has made no keyed call, but its earlier one has no response and may have taken effect",
             ));
         }
-        Codec::Json.encode(value).map_err(|error| self.fail_as_unreadable(error))
+        Codec::Json.encode(value).map_err(|error| {
+            self.run().needs_operator = true;
+            self.fail_as_unreadable(error)
+        })
     }
 
     pub(super) async fn store_value(&self, index: CallIndex, json: Bytes) -> Result<(), Status> {
         let stored = Bytes::from(StoredResponse::new(&Response::new(ResponseKind::Ok, json)).to_bytes());
         if !self.run().reserve_room_for_value(stored.len()) {
+            self.run().needs_operator = true;
+
             let limit = encoding::VALUES_BYTES_MAX >> 20;
             return Err(self.fail(&format!(
                 "has a value of {} bytes, and those of a request can have {limit} MiB together; store it elsewhere, and return its key",

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{
     durable_run::DurableRun,
+    encoding,
     journal::Step,
     local::LocalJournals,
     run::Run,
@@ -17,6 +18,7 @@ use super::{
 use crate::{
     base::{Code, Executed, MethodId, Reason, ResponseKind, Status, log_limit::warning_due},
     call::{Context, KeyedExecution, MethodName, Request, Response},
+    descriptor::MethodLayout,
     idempotency::{
         interface::ClaimedRecord,
         request::{RunningRequest, Unfinished, now},
@@ -55,6 +57,7 @@ pub(crate) struct Steps {
     caller: Option<Identity>,
     method: MethodId,
     method_name: MethodName,
+    layout: Option<&'static MethodLayout>,
     request_id: Uuid,
     local: Arc<LocalJournals>,
     pub(crate) durable: Option<DurableRun>,
@@ -69,6 +72,7 @@ impl Steps {
     pub(crate) fn new(
         key: RequestKey<'_>,
         method_name: &MethodName,
+        layout: Option<&'static MethodLayout>,
         local: &Arc<LocalJournals>,
         durable: Option<DurableRun>,
     ) -> Box<Self> {
@@ -78,6 +82,7 @@ impl Steps {
             caller: key.caller.cloned(),
             method: key.method,
             method_name: method_name.clone(),
+            layout,
             request_id: key.request_id,
             local: Arc::clone(local),
             durable,
@@ -245,8 +250,10 @@ impl RequestWithSteps {
             extras.is_not_executed || extras.nested_failures.lacks_response
         };
 
-        let mut run = self.steps.run.lock();
         let is_error = response.kind != ResponseKind::Ok;
+        let is_marked = is_error && self.is_marked_as_final(response);
+
+        let mut run = self.steps.run.lock();
         if is_error && !is_transient {
             run.handle_final_error();
         }
@@ -255,7 +262,7 @@ impl RequestWithSteps {
             run.check_answered()?;
             return Ok(true);
         }
-        if is_error && run.is_error_final {
+        if is_marked {
             run.check_answered()?;
             self.steps.check_not_stopped_early(&run)?;
 
@@ -269,8 +276,8 @@ impl RequestWithSteps {
             return Ok(true);
         }
 
-        if let Some(durable) = &self.steps.durable {
-            let text = response.error_text(Some(durable.method));
+        if self.steps.durable.is_some() {
+            let text = response.error_text(self.steps.layout);
             return Err(statuses::unmarked_error(truncate_text(&text, ERROR_BYTES_MAX)));
         }
 
@@ -300,11 +307,22 @@ impl RequestWithSteps {
         Ok(true)
     }
 
+    fn is_marked_as_final(&self, error: &Response) -> bool {
+        // The conversion can run code of the user, which must not hold the lock.
+        let has_marks = self.steps.run.lock().has_marks();
+        let json = if has_marks { encoding::response_as_json(self.steps.layout, error) } else { None };
+
+        json.is_some_and(|json| self.steps.run.lock().is_marked_as_final(&json))
+    }
+
     /// Sets the next run of an open durable request, and adds that to the status for its caller.
     async fn leave_to_workers(&self, storage: &Storage<'_>, status: &mut Status) {
         let (step, error) = self.describe_failure(Some(status));
         let history = storage.durable.and_then(|run| run.history).unwrap_or_default();
-        let next = schedule::after_failure(self.request.record, history, step, error.unwrap_or_default());
+        let mut next = schedule::after_failure(self.request.record, history, step, error.unwrap_or_default());
+        if self.steps.run.lock().needs_operator {
+            next.run_in = None;
+        }
 
         // After an error, the request is due when its claim has ended.
         if let Some(store) = storage.records.durable_store()
@@ -312,7 +330,10 @@ impl RequestWithSteps {
         {
             storage.records.handle_side_error(&error);
         }
-        *status = statuses::left_to_workers(status);
+        *status = match next.run_in {
+            Some(_) => statuses::left_to_workers(status),
+            None => statuses::left_to_operator(status),
+        };
     }
 
     /// Returns the step at which a run has stopped, and the cause for the log.

@@ -50,8 +50,11 @@ pub(super) struct Run {
     /// Whether each failure is an error that the function of a step has returned with all its responses. The handler can then end the
     /// request with a final error.
     has_only_answered_failures: bool,
-    /// Whether the handler has marked its error as final since the start of its last step.
-    pub(super) is_error_final: bool,
+    /// The hashes of the errors that the handler has marked as final. With a flag, `option.ok_or(ctx.final_error(..))` would also
+    /// mark each later error.
+    final_errors: BTreeSet<Uuid>,
+    /// Whether a step has succeeded, and its value cannot be stored. Each further run would repeat its effect.
+    pub(super) needs_operator: bool,
     /// The steps that have returned the errors of their methods.
     errors: BTreeMap<usize, StepCause>,
 }
@@ -118,7 +121,6 @@ impl Run {
         let step = self.journal.find_or_add_step(name, self.last_reached);
         self.last_reached = Some(step);
         self.just_finished = None;
-        self.is_error_final = false;
 
         if !self.replay.reach(step) {
             self.fail(step, statuses::step_failed(name, "is used twice; give each step its own name"), None);
@@ -213,6 +215,18 @@ impl Run {
         let status = statuses::dropped_by_error(self.name_of(step), self.name_of(finished));
         self.failure = None;
         self.fail(step, status, None);
+    }
+
+    pub(super) fn mark_as_final(&mut self, json: &[u8]) {
+        self.final_errors.insert(Uuid::new_v5(&Uuid::nil(), json));
+    }
+
+    pub(super) fn has_marks(&self) -> bool {
+        !self.final_errors.is_empty()
+    }
+
+    pub(super) fn is_marked_as_final(&self, json: &[u8]) -> bool {
+        self.final_errors.contains(&Uuid::new_v5(&Uuid::nil(), json))
     }
 
     fn has_final_result(&self, step: usize) -> bool {

@@ -9,7 +9,7 @@ use super::{
     journal::CallId, made_calls::StepKind, open_step::OpenStep, request::RequestWithSteps,
     step_error::StepError,
 };
-use crate::{base::error_text, call::Context};
+use crate::{base::error_text, call::Context, codec::Codec};
 
 /// The default timeout of a step. A step that hangs would otherwise hold its request for good.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5 * 60);
@@ -99,7 +99,7 @@ impl Context {
         Ok(step.finish_with_value(&json)?)
     }
 
-    /// Marks the error that the handler is about to return as *final*: it is the result of the request. Returns `error` unchanged.
+    /// Marks an error as *final*: if the handler returns it, it is the result of the request. Returns `error` unchanged.
     ///
     /// Once a [step](Self::run_step) of a durable method has started, each other error leaves the request open, and the workers run it
     /// again. So a plain `?` cannot end a paid order during an outage.
@@ -118,12 +118,13 @@ impl Context {
     /// }
     /// ```
     ///
-    /// **Return the error immediately.** A further step removes the mark. It is ignored while a call of a step has no response, and
-    /// before a rerun has reached the steps of earlier runs, because these can have taken effect.
+    /// The mark applies only if the handler returns an equal error, so pass the value in the error type of the method. It is ignored
+    /// while a call of a step has no response, and before a rerun has reached the steps of earlier runs, because these can have taken
+    /// effect.
     #[must_use = "return the error, so that the request ends"]
-    pub fn final_error<E>(&self, error: E) -> E {
-        if let Some(request) = RequestWithSteps::of_handler(self) {
-            request.steps.run.lock().is_error_final = true;
+    pub fn final_error<E: Serialize>(&self, error: E) -> E {
+        if let (Some(request), Ok(json)) = (RequestWithSteps::of_handler(self), Codec::Json.encode(&error)) {
+            request.steps.run.lock().mark_as_final(&json);
         }
         error
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::idempotency::{
-    interface::{NextRun, RunHistory},
+    interface::{Lane, NextRun, RunHistory},
     values::RecordId,
 };
 
@@ -11,6 +11,10 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay stops growing here, and the runs never stop: a deployment can mend any error.
 const DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// The age from which the failure of a request counts as lasting. A number of failures would take hours to reach in a backlog whose
+/// steps hang.
+const LASTING_AGE: Duration = Duration::from_secs(60);
 
 /// The number of runs in a row whose worker stops, after which a request waits for an operator. It may be the cause.
 const CRASHES_MAX: u32 = 10;
@@ -27,7 +31,8 @@ pub(crate) fn after_failure(
 
     // The requests of one outage have failed together, and must not return together.
     let run_in = delay.mul_f64(0.75 + 0.25 * spread(record, failures));
-    let history = RunHistory { failures, crashes: 0, is_lasting: delay == DELAY_MAX };
+    let lane = if earlier.age >= LASTING_AGE { Lane::Lasting } else { Lane::Recent };
+    let history = RunHistory { failures, crashes: 0, lane, ..earlier };
     NextRun { run_in: Some(run_in), history, step, error }
 }
 
@@ -70,7 +75,7 @@ mod tests {
     #[test]
     fn the_delay_doubles_from_a_second_to_a_minute_and_differs_between_requests() {
         for (failures, seconds) in [(0, 1.0), (1, 2.0), (5, 32.0), (6, 60.0), (u32::MAX, 60.0)] {
-            let earlier = RunHistory { failures, crashes: 3, is_lasting: false };
+            let earlier = RunHistory { failures, crashes: 3, ..RunHistory::default() };
             let runs =
                 Vec::from_iter(records().map(|record| after_failure(record, earlier, None, String::new())));
 
@@ -81,7 +86,7 @@ mod tests {
                 (0.75..0.8).contains(&least) && (0.95..=1.0).contains(&most),
                 "{failures}: {least}, {most}"
             );
-            assert_eq!((runs[0].history.crashes, runs[0].history.is_lasting), (0, failures >= 6));
+            assert_eq!(runs[0].history.crashes, 0);
         }
     }
 

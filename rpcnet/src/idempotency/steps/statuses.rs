@@ -35,7 +35,7 @@ pub(super) fn unstored_error(name: &str) -> Status {
 /// The error for a durable request whose handler has returned the error with this text, without marking it.
 pub(super) fn unmarked_error(text: &str) -> Status {
     request_incomplete(&format!(
-        "the method has returned an error after a step (if it is final, return it through `Context::final_error`): {text}"
+        "the method has returned an error after a step (if it is final, pass exactly that value through `Context::final_error`): {text}"
     ))
 }
 
@@ -50,6 +50,11 @@ pub(super) fn left_to_workers(cause: &Status) -> Status {
     let purpose = if cause.code() == Code::FailedPrecondition { "" } else { " to get its result" };
     let message = format!("the workers continue this request: {}{purpose}", cause.message());
     cause.with_message(message)
+}
+
+pub(super) fn left_to_operator(cause: &Status) -> Status {
+    let message = format!("this request waits for an operator: {}", cause.message());
+    Status::with_code(Code::FailedPrecondition, Reason::StepIncomplete, Executed::Unknown, message)
 }
 
 pub(super) fn timed_out(name: &str, timeout: Duration) -> Status {

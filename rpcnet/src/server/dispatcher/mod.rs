@@ -113,7 +113,7 @@ impl RequestDispatcher {
         let mut methods = router.method_versions().with_on_behalf(true);
         methods.accepts_steps = true;
 
-        let store = settings.store.or_else(|| development_store(&router, settings.cache));
+        let store = settings.store.or_else(|| development_store(&router, settings.cache, started_at));
         let cache = IdempotencyCache::new(settings.cache, store, started_at);
         settings.keyed_gauge.set_records(&cache.records);
         let keyed =

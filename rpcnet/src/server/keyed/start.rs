@@ -56,8 +56,9 @@ pub(crate) fn start(
     let deadline = request.context.deadline();
     let alias = alias_of(calls, key, &request.context);
     let is_durable = durable.is_some();
-    let steps =
-        route.rerun_on_unknown.then(|| Steps::new(key, &route.name, &calls.cache.local_journals, durable));
+    let steps = route
+        .rerun_on_unknown
+        .then(|| Steps::new(key, &route.name, route.method, &calls.cache.local_journals, durable));
 
     let response: HandlerFuture = match calls.find_or_claim(route, key, &request) {
         // The request is new.

@@ -12,8 +12,8 @@ use uuid::Uuid;
 pub use self::records::MemoryRecords;
 use crate::idempotency::{
     interface::{
-        Claim, ClaimResult, Demand, DurableStore, JournalEntry, JournalStore, NextRun, OpenRequest,
-        RecordState, RecordStore,
+        Claim, ClaimResult, Demand, DurableStore, EndedRequest, JournalEntry, JournalStore, NextRun,
+        OpenRequest, RecordState, RecordStore,
     },
     values::{CacheLimits, RecordId, RequestOutcome, StoreError, StoreFuture},
 };
@@ -33,11 +33,11 @@ pub(crate) struct DevelopmentStore {
 }
 
 impl DevelopmentStore {
-    pub(crate) fn new(limits: CacheLimits) -> Self {
+    pub(crate) fn new(limits: CacheLimits, started_at: std::time::Instant) -> Self {
         let mut records = MemoryRecords::new(LEASE);
         records.window = limits.window;
         // An earlier process can have had records.
-        records.lose_records();
+        records.lost_at = Some(started_at.into());
 
         Self {
             records: Mutex::new(records),
@@ -123,6 +123,10 @@ impl DurableStore for DevelopmentStore {
 
     fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
         self.run(|records| Ok(records.find_open(record)))
+    }
+
+    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>> {
+        self.run(|records| Ok(records.find_ended(record)))
     }
 
     fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {

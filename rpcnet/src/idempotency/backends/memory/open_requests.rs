@@ -8,22 +8,23 @@ use std::{
 use tokio::time::Instant;
 
 use crate::idempotency::{
-    interface::{Demand, DurableRequest, NextRun, OpenRequest, RunHistory},
+    interface::{Demand, DurableRequest, Lane, NextRun, OpenRequest, RunHistory},
     values::RecordId,
 };
 
-/// The cluster, the method, and whether the failure is lasting. One demand reads one lane.
-type Lane = (String, u64, bool);
+/// The cluster, the method and the lane. One demand reads one such key.
+type LaneKey = (String, u64, Lane);
 
 #[derive(Debug, Default)]
 pub(super) struct OpenRequests {
     rows: BTreeMap<RecordId, Row>,
-    lanes: BTreeMap<Lane, BTreeSet<(Instant, RecordId)>>,
+    lanes: BTreeMap<LaneKey, BTreeSet<(Instant, RecordId)>>,
 }
 
 #[derive(Debug)]
 struct Row {
     request: Arc<DurableRequest>,
+    opened_at: Instant,
     /// `None` if the request waits for an operator.
     run_at: Option<Instant>,
     history: RunHistory,
@@ -32,8 +33,8 @@ struct Row {
 }
 
 impl Row {
-    fn lane(&self) -> Lane {
-        (self.request.cluster.clone(), self.request.method_id, self.history.is_lasting)
+    fn lane(&self) -> LaneKey {
+        (self.request.cluster.clone(), self.request.method_id, self.history.lane)
     }
 }
 
@@ -46,16 +47,28 @@ impl OpenRequests {
         self.rows.values().map(|row| row.request.arguments.len()).sum()
     }
 
-    pub(super) fn insert(&mut self, id: RecordId, request: &Arc<DurableRequest>, run_at: Instant) {
+    pub(super) fn insert(
+        &mut self,
+        now: Instant,
+        id: RecordId,
+        request: &Arc<DurableRequest>,
+        run_at: Instant,
+    ) {
         let request = Arc::clone(request);
         self.put(
             id,
-            Row { request, run_at: Some(run_at), history: RunHistory::default(), crashed_fence: None },
+            Row {
+                request,
+                opened_at: now,
+                run_at: Some(run_at),
+                history: RunHistory::default(),
+                crashed_fence: None,
+            },
         );
     }
 
-    pub(super) fn remove(&mut self, id: RecordId) {
-        self.take(id);
+    pub(super) fn remove(&mut self, id: RecordId) -> Option<Arc<DurableRequest>> {
+        Some(self.take(id)?.request)
     }
 
     pub(super) fn find(&self, now: Instant, id: RecordId, fingerprints: [u128; 2]) -> Option<OpenRequest> {
@@ -64,13 +77,13 @@ impl OpenRequests {
             request: DurableRequest::clone(&row.request),
             fingerprints,
             run_in: row.run_at.map(|time| time.saturating_duration_since(now)),
-            history: row.history,
+            history: RunHistory { age: now - row.opened_at, ..row.history },
             has_new_crash: false,
         })
     }
 
     pub(super) fn first_due(&self, now: Instant, cluster: &str, demand: &Demand) -> Option<RecordId> {
-        let lane = self.lanes.get(&(cluster.to_owned(), demand.method_id, demand.is_lasting))?;
+        let lane = self.lanes.get(&(cluster.to_owned(), demand.method_id, demand.lane))?;
         let &(run_at, id) = lane.first()?;
         (run_at <= now).then_some(id)
     }

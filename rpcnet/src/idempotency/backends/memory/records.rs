@@ -1,13 +1,14 @@
 //! Records, journals and open requests in memory, with the leases and fences of the shared stores.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
 use super::open_requests::OpenRequests;
 use crate::idempotency::{
     interface::{
-        Claim, ClaimResult, DURABLE_RESULT_KEPT_MIN, Demand, JournalEntry, NextRun, OpenRequest, RecordState,
+        Claim, ClaimResult, DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, EndedRequest, JournalEntry,
+        NextRun, OpenRequest, RecordState,
     },
     values::{CacheLimits, Fingerprint, RecordId, RequestOutcome, StoreError, StoredResponse},
 };
@@ -27,7 +28,7 @@ pub struct MemoryRecords {
     records: BTreeMap<RecordId, Record>,
     open: OpenRequests,
     last_fence: u64,
-    lost_at: Option<Instant>,
+    pub(super) lost_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -43,6 +44,7 @@ struct Record {
     is_open: bool,
     response: Option<StoredResponse>,
     journal: Vec<Vec<u8>>,
+    ended_request: Option<Arc<DurableRequest>>,
 }
 
 impl Record {
@@ -91,6 +93,7 @@ impl MemoryRecords {
         let size = |record: &Record| {
             record.response.as_ref().map_or(0, StoredResponse::len)
                 + record.journal.iter().map(Vec::len).sum::<usize>()
+                + record.ended_request.as_ref().map_or(0, |request| request.arguments.len())
         };
         self.records.values().map(size).sum::<usize>() + self.open.bytes()
     }
@@ -115,6 +118,13 @@ impl MemoryRecords {
     /// See [`DurableStore::find_open`](crate::workspace::DurableStore::find_open).
     pub fn find_open(&self, id: RecordId) -> Option<OpenRequest> {
         self.open.find(Instant::now(), id, self.records.get(&id)?.fingerprints())
+    }
+
+    /// See [`DurableStore::find_ended`](crate::workspace::DurableStore::find_ended).
+    pub fn find_ended(&mut self, id: RecordId) -> Option<EndedRequest> {
+        let record = self.find(id)?;
+        let arguments = record.ended_request.as_ref()?.arguments.clone();
+        Some(EndedRequest { arguments, fingerprints: record.fingerprints() })
     }
 
     /// See [`DurableStore::take_due`](crate::workspace::DurableStore::take_due).
@@ -210,7 +220,7 @@ impl MemoryRecords {
         if let Some(request) = &entry.opens
             && !std::mem::replace(is_open, true)
         {
-            self.open.insert(entry.record, request, Instant::now() + Self::LEASE);
+            self.open.insert(Instant::now(), entry.record, request, Instant::now() + Self::LEASE);
         }
 
         let Some((claim, response)) = &entry.rollback_record else { return Ok(()) };
@@ -242,7 +252,9 @@ impl MemoryRecords {
             RequestOutcome::NotExecuted => drop(self.records.remove(&id)),
         }
 
-        self.open.remove(id);
+        if let (Some(request), Some(record)) = (self.open.remove(id), self.records.get_mut(&id)) {
+            record.ended_request = Some(request);
+        }
         Ok(())
     }
 
@@ -275,6 +287,7 @@ impl MemoryRecords {
                     is_open: false,
                     response: None,
                     journal: Vec::new(),
+                    ended_request: None,
                 },
             );
         }

@@ -10,7 +10,8 @@ use crate::{
     call::{CallOptions, Context, Response},
     descriptor::MethodLayout,
     idempotency::{
-        DurableRequest, DurableRun, IdempotencyCache, StillOpen, continued_by_workers, wait_for_run,
+        DurableRequest, DurableRun, IdempotencyCache, StillOpen, continued_by_workers, store::RecordState,
+        wait_for_run,
     },
     server::{
         keyed::{
@@ -29,7 +30,7 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(250);
 
 /// Starts a call that has passed all checks. They are not repeated for the later runs of its request.
 pub(crate) fn start(
-    calls: &DurableCalls,
+    calls: &Arc<DurableCalls>,
     route: &Arc<Route>,
     method: &'static MethodLayout,
     mut request: ReceivedRequest,
@@ -37,6 +38,12 @@ pub(crate) fn start(
     let context = request.context.clone();
     let name = calls.keyed.identify(route, &context)?;
 
+    let arguments = match arguments::to_json(method, &mut request) {
+        Ok(arguments) => arguments,
+        Err(refusal) => {
+            return Ok(Box::pin(refuse_if_new(Arc::clone(calls), Arc::clone(route), name, request, refusal)));
+        }
+    };
     let stored = Arc::new(DurableRequest {
         cluster: calls.cluster_name().to_owned(),
         method: route.name.to_string(),
@@ -45,14 +52,10 @@ pub(crate) fn start(
         owner: name.key().caller.cloned(),
         identity: context.identity().cloned(),
         trace: context.trace(),
-        arguments: arguments::to_json(method, &mut request)?,
+        arguments,
     });
-    let run = DurableRun {
-        request: Arc::clone(&stored),
-        method,
-        history: None,
-        warned_calls: calls.warned_calls.clone(),
-    };
+    let run =
+        DurableRun { request: Arc::clone(&stored), history: None, warned_calls: calls.warned_calls.clone() };
 
     let started = start_keyed(&calls.keyed, &calls.detached, route, request, Some(run));
     let cache = Arc::clone(&calls.keyed.cache);
@@ -77,7 +80,27 @@ pub(crate) fn start(
     }))
 }
 
-/// Returns the open request of a call whose bytes differ from those of the first one, if their values are equal. A new version of the
+/// Refuses a call whose arguments cannot be stored, unless its request has begun before the method became durable. That one continues as
+/// before, with the retries of its caller.
+async fn refuse_if_new(
+    calls: Arc<DurableCalls>,
+    route: Arc<Route>,
+    name: RequestName,
+    request: ReceivedRequest,
+    refusal: Status,
+) -> Result<Response, Status> {
+    let records = &calls.keyed.cache.records;
+    let claim = records.side_claim(name.key(), &[]);
+    if records.read_record(&claim).await? == RecordState::Missing {
+        return Err(refusal);
+    }
+
+    let response = start_keyed(&calls.keyed, &calls.detached, &route, request, None)?;
+    drop(calls);
+    response.await
+}
+
+/// Returns the request of a call whose bytes differ from those of the first one, if their values are equal. A new version of the
 /// arguments can have a further field.
 async fn find_with_equal_arguments(
     cache: &IdempotencyCache,
@@ -88,11 +111,23 @@ async fn find_with_equal_arguments(
     let records = &cache.records;
     let Some(store) = records.durable_store() else { return Ok(None) };
 
-    let found = store.find_open(records.secret().record_id(name.key())).await;
-    let found = found.map_err(|error| records.handle_side_error(&error).with_executed(Executed::Unknown))?;
+    let record = records.secret().record_id(name.key());
+    let unavailable = |error| records.handle_side_error(&error).with_executed(Executed::Unknown);
 
-    let equal = found.filter(|open| arguments::are_equal(method, &open.request.arguments, json));
-    Ok(equal.map(|open| StillOpen { fingerprints: open.fingerprints, run_in: open.run_in }))
+    // In this order, a request that ends meanwhile is found.
+    let (stored, found) = match store.find_open(record).await.map_err(unavailable)? {
+        Some(open) => {
+            (open.request.arguments, StillOpen { fingerprints: open.fingerprints, run_in: open.run_in })
+        }
+        None => match store.find_ended(record).await.map_err(unavailable)? {
+            Some(ended) => (
+                ended.arguments,
+                StillOpen { fingerprints: ended.fingerprints, run_in: Some(Duration::ZERO) },
+            ),
+            None => return Ok(None),
+        },
+    };
+    Ok(arguments::are_equal(method, &stored, json).then_some(found))
 }
 
 /// Waits for the next run of an open request, but neither beyond the deadline of the call nor into a drain.

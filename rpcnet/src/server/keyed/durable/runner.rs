@@ -15,8 +15,10 @@ use crate::{
     base::{Status, lasting::LastingFault, log_limit::warning_due, task},
     call::{Context, DrainNotice, PeerInfo},
     codec::Codecs,
+    descriptor::MethodLayout,
     idempotency::{
-        Demand, DurableRequest, DurableRun, DurableStore, NextRun, OpenRequest, Steps, resume, schedule,
+        Demand, DurableRequest, DurableRun, DurableStore, Lane, NextRun, OpenRequest, Steps, resume,
+        schedule,
         store::{RecordId, StoreError},
     },
     server::{
@@ -27,7 +29,7 @@ use crate::{
         routing::{
             handler::{CallPermits, ReceivedRequest},
             route::Route,
-            versions::check_version,
+            versions::undecodable_arguments,
         },
     },
     wire::CallHead,
@@ -40,12 +42,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// returned.
 const RUNS_PER_LANE_MAX: usize = 16;
 
-/// The requests of one method whose failure is recent, or those whose failure is lasting.
-///
-/// With one lane, 10 000 requests that wait for a deployment would delay an order whose worker has just crashed.
-struct Lane {
+/// Stands for the version of a method that has stored its arguments. Any value but 0 gets the strict rules for generated clients.
+const UNKNOWN_VERSION: u32 = u32::MAX;
+
+/// The runs of one lane of one method on this worker.
+struct LaneRuns {
     route: Arc<Route>,
-    is_lasting: bool,
+    lane: Lane,
     room: Arc<Semaphore>,
     /// Whether the last query has used all of its room, so that more requests can be due.
     has_backlog: bool,
@@ -54,7 +57,7 @@ struct Lane {
 struct Runner {
     calls: Arc<DurableCalls>,
     drain_notice: Option<DrainNotice>,
-    lanes: Vec<Lane>,
+    lanes: Vec<LaneRuns>,
     runs: JoinSet<()>,
 }
 
@@ -68,7 +71,7 @@ pub(crate) async fn continue_requests(
     let records = Arc::clone(&calls.keyed.cache.records);
     let (Some(store), false) = (records.durable_store(), routes.is_empty()) else { return pending().await };
 
-    let lanes = routes.iter().flat_map(|route| [Lane::new(route, false), Lane::new(route, true)]).collect();
+    let lanes = routes.iter().flat_map(|route| Lane::ALL.map(|lane| LaneRuns::new(route, lane))).collect();
     let mut runner = Runner { calls, drain_notice, lanes, runs: JoinSet::new() };
     let mut fault = LastingFault::default();
 
@@ -89,22 +92,14 @@ pub(crate) async fn continue_requests(
     }
 }
 
-impl Lane {
-    fn new(route: &Arc<Route>, is_lasting: bool) -> Self {
+impl LaneRuns {
+    fn new(route: &Arc<Route>, lane: Lane) -> Self {
         let room = Arc::new(Semaphore::new(RUNS_PER_LANE_MAX));
-        Self { route: Arc::clone(route), is_lasting, room, has_backlog: false }
+        Self { route: Arc::clone(route), lane, room, has_backlog: false }
     }
 
     fn demand(&self) -> Demand {
-        Demand {
-            method_id: self.route.id.to_bits(),
-            is_lasting: self.is_lasting,
-            room: self.room.available_permits(),
-        }
-    }
-
-    fn contains(&self, open: &OpenRequest) -> bool {
-        self.route.id.to_bits() == open.request.method_id && self.is_lasting == open.history.is_lasting
+        Demand { method_id: self.route.id.to_bits(), lane: self.lane, room: self.room.available_permits() }
     }
 }
 
@@ -118,11 +113,11 @@ impl Runner {
             return Ok(());
         }
 
-        let demands = Vec::from_iter(self.lanes.iter().map(Lane::demand));
+        let demands = Vec::from_iter(self.lanes.iter().map(LaneRuns::demand));
         let mut due = store.take_due(self.calls.cluster_name(), &demands).await?;
 
         for (lane, demand) in self.lanes.iter_mut().zip(demands) {
-            let taken = Vec::from_iter(due.extract_if(.., |open| lane.contains(open)));
+            let taken = Vec::from_iter(due.extract_if(.., |open| demand.includes(open)));
             lane.has_backlog = taken.len() >= demand.room;
 
             for open in taken {
@@ -142,7 +137,7 @@ impl Runner {
     /// Waits until `next_poll`, or until a lane with a backlog has room for half of its runs.
     async fn wait_for_room(&mut self, next_poll: Instant) {
         let can_refill =
-            |lane: &Lane| lane.has_backlog && lane.room.available_permits() >= RUNS_PER_LANE_MAX / 2;
+            |lane: &LaneRuns| lane.has_backlog && lane.room.available_permits() >= RUNS_PER_LANE_MAX / 2;
 
         loop {
             tokio::select! {
@@ -176,7 +171,7 @@ async fn run(
         return postpone(&calls, record, &open.request, next).await;
     }
 
-    let request = match receive(&route, &open.request, drain_notice) {
+    let request = match receive(method, &open.request, drain_notice) {
         Ok(request) => request,
         Err(status) => {
             let next = schedule::after_failure(record, open.history, None, status.error_text());
@@ -187,11 +182,11 @@ async fn run(
 
     let durable = DurableRun {
         request: Arc::new(open.request),
-        method,
         history: Some(open.history),
         warned_calls: calls.warned_calls.clone(),
     };
-    let steps = Steps::new(name.key(), &route.name, &calls.keyed.cache.local_journals, Some(durable));
+    let steps =
+        Steps::new(name.key(), &route.name, route.method, &calls.keyed.cache.local_journals, Some(durable));
     let claimed_route = Arc::clone(&route);
     let admission = Arc::clone(&calls.keyed.admission);
 
@@ -209,14 +204,14 @@ async fn run(
 
 /// Returns a stored request as if its caller had just sent it.
 fn receive(
-    route: &Route,
+    method: &MethodLayout,
     stored: &DurableRequest,
     drain_notice: Option<DrainNotice>,
 ) -> Result<ReceivedRequest, Status> {
     let head = CallHead {
         request_id: Some(stored.request_id),
         trace: stored.trace.map(Box::new),
-        ..CallHead::plain(&route.name)
+        ..CallHead::plain(method.descriptor.path)
     };
     let peer = PeerInfo {
         identity: stored.identity.clone(),
@@ -225,7 +220,7 @@ fn receive(
         ..PeerInfo::default()
     };
 
-    let mut request = ReceivedRequest {
+    let request = ReceivedRequest {
         context: Context::new(head, None, &Arc::new(peer)),
         payload: json_message(&stored.arguments),
         items: None,
@@ -234,7 +229,8 @@ fn receive(
     };
 
     // An argument that was renamed without an alias would otherwise silently get its default.
-    check_version(route, &mut request)?;
+    let checked = method.check_renamed_arguments(&request.payload, UNKNOWN_VERSION);
+    checked.map_err(|error| undecodable_arguments(method, &request, &error))?;
     Ok(request)
 }
 

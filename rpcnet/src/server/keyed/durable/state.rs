@@ -1,6 +1,6 @@
 //! The state that the durable methods of a server share, and the checks of their store.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use crate::{
     idempotency::{CacheLimits, DevelopmentStore, WarnedCalls, store::RecordStore},
@@ -51,7 +51,11 @@ pub(crate) fn check_store(store: Option<&dyn RecordStore>, method: &str) -> Resu
 }
 
 /// Returns the store for a server that has none, if it has a durable method.
-pub(crate) fn development_store(router: &Router, limits: CacheLimits) -> Option<Arc<dyn RecordStore>> {
+pub(crate) fn development_store(
+    router: &Router,
+    limits: CacheLimits,
+    started_at: Instant,
+) -> Option<Arc<dyn RecordStore>> {
     let method = &*router.durable_routes().next()?.name;
 
     tracing::warn!(
@@ -59,7 +63,7 @@ pub(crate) fn development_store(router: &Router, limits: CacheLimits) -> Option<
         "the requests of durable methods are only in memory, and are lost when this process stops; outside of development, use \
          PostgreSQL (`RPCNET_STORE` or `ServerBuilder::store`)"
     );
-    Some(Arc::new(DevelopmentStore::new(limits)))
+    Some(Arc::new(DevelopmentStore::new(limits, started_at)))
 }
 
 /// Creates the table of open requests, if the server has a durable method. A missing right would otherwise only show in the first step.
