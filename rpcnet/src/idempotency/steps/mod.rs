@@ -6,7 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `run_step`, `step_error`, `context` | the methods that a handler calls |
-//! | `open_step`, `made_calls` | one running step, which sends its calls |
+//! | `open_step`, `made_calls`, `step_value` | one running step, which sends its calls and stores its value |
 //! | `request` | the start and the end of a run, and its warnings |
 //! | `durable_run`, `schedule` | a run of a durable request, and the time of its next one |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
@@ -30,6 +30,7 @@ mod run_step;
 pub(crate) mod schedule;
 mod statuses;
 mod step_error;
+mod step_value;
 mod storage;
 
 pub use self::step_error::StepError;
