@@ -44,6 +44,14 @@ BEGIN
         FOR UPDATE SKIP LOCKED
     );
 
+    -- A copy of many large arguments would exceed the timeout of its transaction each time. The others wait for the next call.
+    v_ended := ARRAY(
+        SELECT id FROM (
+            SELECT id, sum(coalesce((SELECT octet_length(arguments) FROM rpcnet.requests q WHERE q.id = e.id), 0)) OVER (ORDER BY n) AS bytes
+            FROM unnest(v_ended) WITH ORDINALITY e (id, n)
+        ) sized WHERE bytes <= 4 << 20
+    );
+
     -- A first step can have opened a request just before the lock, and only a new statement sees that.
     WITH unpinned AS (
         UPDATE rpcnet.records r SET check_at = clock_timestamp(),

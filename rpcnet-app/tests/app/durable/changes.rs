@@ -301,3 +301,44 @@ async fn a_request_from_before_the_attribute_gets_its_result_although_its_argume
     let first = OldFilesClient::new(old).import(ID, file.clone()).await.unwrap();
     assert_eq!(FilesClient::new(new).import(ID, file).await.unwrap(), first);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_whose_arguments_a_new_version_cannot_store_does_not_run_its_open_order() {
+    /// A number that JSON does not keep.
+    #[derive(Deserialize)]
+    struct Hidden(u64);
+
+    impl Serialize for Hidden {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let number = if serializer.is_human_readable() { 0 } else { self.0 };
+            serializer.serialize_u64(number)
+        }
+    }
+
+    #[rpc_trait(name = "Checkout")]
+    trait Hiding {
+        #[rpc(durable)]
+        async fn place(&self, ctx: Context, request_id: Uuid, cents: Hidden) -> Result<u64, ShopError>;
+    }
+    impl Hiding for Tiers {
+        async fn place(&self, ctx: Context, _: Uuid, cents: Hidden) -> Outcome {
+            ctx.run_step("charge", |id| self.charge(id, cents.0)).await?;
+            Err(ShopError::Unavailable("no connection".into()))
+        }
+    }
+
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        Err(ShopError::Unavailable("no connection".into()))
+    })
+    .await;
+    shop.assert_continued(5).await;
+
+    shop.kill();
+    shop.add_service(HidingServer::new).await;
+    shop.assert_continued(5).await;
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}

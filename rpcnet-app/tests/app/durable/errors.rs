@@ -137,6 +137,25 @@ async fn the_mark_also_works_for_an_untyped_error_of_a_method_that_is_not_durabl
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_mark_finds_an_error_with_a_set_although_its_order_changes() {
+    type Missing = std::collections::HashSet<u64>;
+
+    #[rpc_trait]
+    trait Stock {
+        #[rpc(keyed, on_unknown = "rerun")]
+        async fn reserve(&self, ctx: Context) -> Result<u64, Missing> {
+            ctx.run_step("reserve", |_| provider_declines()).await.unwrap_err();
+            Err(ctx.final_error(Missing::from_iter(0..50)))
+        }
+    }
+    impl Stock for () {}
+
+    discard_other_logs();
+    let result = StockClient::in_process(()).reserve().await;
+    assert!(matches!(result, Err(CallError::App(_))), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refund_can_follow_the_error_of_a_keyed_method() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, cents| async move {

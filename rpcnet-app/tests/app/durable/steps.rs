@@ -118,6 +118,50 @@ async fn a_step_whose_value_exceeds_4_mib_does_not_run_again_without_an_operator
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_held_order_names_its_reason_and_not_the_outage_of_a_parallel_step() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, cents| async move {
+        let ship = ctx.run_step("ship", |_| async { Outcome::Err(ShopError::Unavailable("down".into())) });
+        let print = ctx.run_step("print", |_| async {
+            sleep(SECOND).await;
+            Ok::<_, ShopError>("p".repeat(5 << 20))
+        });
+
+        let (printed, shipped) = tokio::join!(print, ship);
+        shipped?;
+        printed?;
+        Ok(cents)
+    })
+    .await;
+
+    let warnings = Warnings::capture();
+    let error = shop.place(5).await.unwrap_err();
+    assert_contains(error.to_string(), &["waits for an operator", r#"step "print""#]);
+
+    let lines = warnings.lines_with("waits for an operator method=");
+    assert!(lines.len() == 1 && lines[0].contains("4 MiB"), "{}", warnings.text());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_its_server_denies_is_not_reported_as_an_outage() {
+    let mut shop = Shop::start().await;
+    let denied = rpcnet::Status::new(Reason::PermissionDenied, rpcnet::Executed::No, "not for you");
+    let deny = rpcnet::layer::AuthorizeLayer::new(move |_| Err(denied.clone()));
+    let bank = Server::builder().service(BackendServer::new(shop.services.clone())).layer(deny);
+    let bank = BackendClient::new(bank.in_process().unwrap());
+
+    shop.deploy(move |ctx, _, cents| {
+        let bank = bank.clone();
+        async move { Ok(ctx.run_step("charge", |id| bank.charge(id, cents)).await?) }
+    })
+    .await;
+
+    let error = shop.place(5).await.unwrap_err();
+    assert_eq!(error.code(), Some(Code::FailedPrecondition), "{error}");
+    assert_contains(error.to_string(), &[r#"step "charge" was denied"#]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_first_call_of_a_keyed_method_without_rerun_warns() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, cents| async move {

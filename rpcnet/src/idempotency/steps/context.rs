@@ -79,7 +79,7 @@ impl Context {
                     if calls.has_failure() {
                         step.warn(
                             "the function of a step has hidden the failure of a call, so a rerun can get another value; use \
-                             `record_step`, which stores the value",
+                             `run_step`, which stores the value",
                         );
                     }
 

@@ -84,6 +84,12 @@ pub(super) fn response_as_json(method: Option<&MethodLayout>, response: &Respons
     }
 }
 
+/// Returns a hash that is equal for errors with equal values, also if a map has its entries in another order.
+pub(super) fn hash_of_error(method: Option<&MethodLayout>, json: &[u8]) -> Uuid {
+    let canonical = method.and_then(|method| method.err.canonical_message(json));
+    Uuid::new_v5(&Uuid::nil(), canonical.as_deref().unwrap_or(json))
+}
+
 /// Returns `None` if this version of the method cannot read the response.
 pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) -> Option<Response> {
     let response = StoredResponse::from_bytes(recorded)?.to_response();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::journal::{CallId, CallIndex, CallKind, Journal};
+use crate::base::Status;
 
 const UNREPEATABLE: &str = "a step can call one keyed method, and methods with `read` or `idempotent`";
 
@@ -39,6 +40,8 @@ pub(super) struct MadeCalls {
     pub(super) has_keyed_error: bool,
     /// Whether a call that is not recorded has ended without a final response.
     pub(super) lacks_other_response: bool,
+    /// Why the last attempt of the keyed call has no response.
+    pub(super) keyed_failure: Option<Status>,
     /// The reason for which a call was refused.
     pub(super) refusal: Option<&'static str>,
 }

@@ -104,9 +104,13 @@ impl OpenStep {
         run.fail(self.index, status, None)
     }
 
+    pub(super) fn is_durable(&self) -> bool {
+        self.request().steps.durable.is_some()
+    }
+
     /// Stores a durable request as open, also before a step that only reads.
     pub(super) async fn open_request(&self) -> Result<(), Status> {
-        if self.request().steps.durable.is_some() { self.save().await } else { Ok(()) }
+        if self.is_durable() { self.save().await } else { Ok(()) }
     }
 
     pub(super) fn take_calls(&self) -> MadeCalls {
@@ -226,6 +230,9 @@ impl OpenStep {
         match result {
             Ok((_, false)) => calls.handle_response(id),
             _ => calls.handle_failure(id),
+        }
+        if id.kind == CallKind::Keyed {
+            calls.keyed_failure = result.as_ref().err().cloned();
         }
 
         let (response, was_rejected) = result?;

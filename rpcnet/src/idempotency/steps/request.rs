@@ -307,12 +307,18 @@ impl RequestWithSteps {
         Ok(true)
     }
 
+    pub(super) fn mark_as_final(&self, json: &[u8]) {
+        let hash = encoding::hash_of_error(self.steps.layout, json);
+        self.steps.run.lock().mark_as_final(hash);
+    }
+
     fn is_marked_as_final(&self, error: &Response) -> bool {
         // The conversion can run code of the user, which must not hold the lock.
         let has_marks = self.steps.run.lock().has_marks();
         let json = if has_marks { encoding::response_as_json(self.steps.layout, error) } else { None };
 
-        json.is_some_and(|json| self.steps.run.lock().is_marked_as_final(&json))
+        let hash = json.map(|json| encoding::hash_of_error(self.steps.layout, &json));
+        hash.is_some_and(|hash| self.steps.run.lock().is_marked_as_final(hash))
     }
 
     /// Sets the next run of an open durable request, and adds that to the status for its caller.
@@ -387,12 +393,15 @@ impl RequestWithSteps {
                     Unfinished { is_stuck, needs_caller: !is_open },
                 )
             });
-        if !is_new && warning_due("unfinished request", &steps.method_name).is_none() {
+        let is_held = is_open && run.needs_operator;
+        if !is_new && !is_held && warning_due("unfinished request", &steps.method_name).is_none() {
             return;
         }
 
         let (step, error) = (step.as_deref(), error.as_deref());
-        if is_stuck {
+        if is_held {
+            log!(error, steps, step, error, "a durable request waits for an operator");
+        } else if is_stuck {
             log!(error, steps, step, error, has_effect, "a step has failed, and a retry alone does not help");
         } else if is_open {
             log!(warn, steps, step, error, "a durable request has failed, and the workers run it again");

@@ -217,16 +217,16 @@ impl Run {
         self.fail(step, status, None);
     }
 
-    pub(super) fn mark_as_final(&mut self, json: &[u8]) {
-        self.final_errors.insert(Uuid::new_v5(&Uuid::nil(), json));
+    pub(super) fn mark_as_final(&mut self, error: Uuid) {
+        self.final_errors.insert(error);
     }
 
     pub(super) fn has_marks(&self) -> bool {
         !self.final_errors.is_empty()
     }
 
-    pub(super) fn is_marked_as_final(&self, json: &[u8]) -> bool {
-        self.final_errors.contains(&Uuid::new_v5(&Uuid::nil(), json))
+    pub(super) fn is_marked_as_final(&self, error: Uuid) -> bool {
+        self.final_errors.contains(&error)
     }
 
     fn has_final_result(&self, step: usize) -> bool {
@@ -251,6 +251,12 @@ impl Run {
 
         self.fail(step, status, Some(cause));
         self.has_only_answered_failures = had_only_answers;
+    }
+
+    /// Leaves the request to an operator. The next failure is the reason, so it replaces an earlier one of a parallel step.
+    pub(super) fn prepare_hold(&mut self) {
+        self.needs_operator = true;
+        (self.failure, self.dropped_after) = (None, None);
     }
 
     /// Ends the run without a result. Returns the status of its first failure.

@@ -124,7 +124,7 @@ impl Context {
     #[must_use = "return the error, so that the request ends"]
     pub fn final_error<E: Serialize>(&self, error: E) -> E {
         if let (Some(request), Ok(json)) = (RequestWithSteps::of_handler(self), Codec::Json.encode(&error)) {
-            request.steps.run.lock().mark_as_final(&json);
+            request.mark_as_final(&json);
         }
         error
     }

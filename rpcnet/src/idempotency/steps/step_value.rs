@@ -27,7 +27,7 @@ impl OpenStep {
         self.run().start_effect(UnixTime::now(), self.index, index, None);
 
         // In a rerun, the journal can have that start already. Only a write shows whether this run still has its claim.
-        if self.kind == StepKind::Value {
+        if self.kind == StepKind::Value || self.is_durable() {
             self.run().journal.rewrite_step(self.index);
         }
         self.save().await?;
@@ -41,7 +41,7 @@ impl OpenStep {
         self.check_calls(&calls)?;
 
         if calls.lacks_keyed_response {
-            return Err(self.fail_for_now(statuses::hidden_failure().to_string()));
+            return Err(self.fail_without_response(&calls, statuses::hidden_failure().to_string()));
         }
         if self.has_left_out_keyed_call(&calls) {
             return Err(self.fail(
@@ -49,7 +49,7 @@ impl OpenStep {
             ));
         }
         Codec::Json.encode(value).map_err(|error| {
-            self.run().needs_operator = true;
+            self.run().prepare_hold();
             self.fail_as_unreadable(error)
         })
     }
@@ -57,7 +57,7 @@ impl OpenStep {
     pub(super) async fn store_value(&self, index: CallIndex, json: Bytes) -> Result<(), Status> {
         let stored = Bytes::from(StoredResponse::new(&Response::new(ResponseKind::Ok, json)).to_bytes());
         if !self.run().reserve_room_for_value(stored.len()) {
-            self.run().needs_operator = true;
+            self.run().prepare_hold();
 
             let limit = encoding::VALUES_BYTES_MAX >> 20;
             return Err(self.fail(&format!(
@@ -86,7 +86,7 @@ impl OpenStep {
         self.check_calls(&calls)?;
 
         if calls.lacks_keyed_response || calls.lacks_other_response || self.has_left_out_keyed_call(&calls) {
-            self.fail_for_now(text);
+            self.fail_without_response(&calls, text);
             return Ok(());
         }
 
@@ -118,6 +118,18 @@ impl OpenStep {
         let run = self.run();
         !calls.has_keyed_call()
             && (run.has_unanswered_keyed_call(self.index) || run.logged_only.contains(&self.id))
+    }
+
+    /// Ends the run after a call without a response. If the server of the keyed call has refused it, a retry alone does not help.
+    fn fail_without_response(&self, calls: &MadeCalls, cause: String) -> Status {
+        let Some(failure) = &calls.keyed_failure else { return self.fail_for_now(cause) };
+
+        let mut run = self.run();
+        run.restart_step(self.index);
+
+        let has_gap = run.journal.header.gap_since.is_some();
+        let status = statuses::step_incomplete(run.name_of(self.index), failure, has_gap);
+        run.fail(self.index, status, Some(cause))
     }
 
     /// Ends the run for a problem that can pass. `cause` is for the log.

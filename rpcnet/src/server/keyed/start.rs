@@ -55,7 +55,6 @@ pub(crate) fn start(
 
     let deadline = request.context.deadline();
     let alias = alias_of(calls, key, &request.context);
-    let is_durable = durable.is_some();
     let steps = route
         .rerun_on_unknown
         .then(|| Steps::new(key, &route.name, route.method, &calls.cache.local_journals, durable));
@@ -79,7 +78,7 @@ pub(crate) fn start(
 
         // The record can be in the store. The claim is detached, because its outcome must be recorded even if the client gives up.
         KeyedCallAction::ClaimFromStore(mut claim) => {
-            if is_durable {
+            if route.durable_method().is_some() {
                 claim.set_claimant(Claimant::Caller);
             }
 

@@ -19,7 +19,7 @@ use crate::{
 const BYTES_MAX: usize = 1 << 20;
 
 /// Returns the arguments of a call in JSON, or an error if a later run would get other values from it.
-pub(super) fn to_json(method: &MethodLayout, request: &mut ReceivedRequest) -> Result<String, Status> {
+pub(super) fn to_json(method: &MethodLayout, request: &ReceivedRequest) -> Result<String, Status> {
     let layout = &method.arguments;
 
     // This runs the `Deserialize` and the `Serialize` of the user.
@@ -39,8 +39,6 @@ pub(super) fn to_json(method: &MethodLayout, request: &mut ReceivedRequest) -> R
     if value_of(layout, &message) != value_of(layout, &request.payload) {
         return Err(changed_by_json());
     }
-
-    request.permits.memory.grow_decoded(json.len())?;
     Ok(json.to_owned())
 }
 

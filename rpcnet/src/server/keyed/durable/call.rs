@@ -38,12 +38,14 @@ pub(crate) fn start(
     let context = request.context.clone();
     let name = calls.keyed.identify(route, &context)?;
 
-    let arguments = match arguments::to_json(method, &mut request) {
+    let arguments = match arguments::to_json(method, &request) {
         Ok(arguments) => arguments,
         Err(refusal) => {
             return Ok(Box::pin(refuse_if_new(Arc::clone(calls), Arc::clone(route), name, request, refusal)));
         }
     };
+    request.permits.memory.grow_decoded(arguments.len())?;
+
     let stored = Arc::new(DurableRequest {
         cluster: calls.cluster_name().to_owned(),
         method: route.name.to_string(),
@@ -81,7 +83,7 @@ pub(crate) fn start(
 }
 
 /// Refuses a call whose arguments cannot be stored, unless its request has begun before the method became durable. That one continues as
-/// before, with the retries of its caller.
+/// before, with the retries of its caller. If another version of the method has opened the request, the call waits for the runners.
 async fn refuse_if_new(
     calls: Arc<DurableCalls>,
     route: Arc<Route>,
@@ -95,9 +97,16 @@ async fn refuse_if_new(
         return Err(refusal);
     }
 
+    let (cache, context) = (Arc::clone(&calls.keyed.cache), request.context.clone());
     let response = start_keyed(&calls.keyed, &calls.detached, &route, request, None)?;
     drop(calls);
-    response.await
+
+    match response.await {
+        Err(status) if let Some(open) = StillOpen::of(&status) => {
+            wait_for_result(&cache, &name, open, &context).await
+        }
+        result => result,
+    }
 }
 
 /// Returns the request of a call whose bytes differ from those of the first one, if their values are equal. A new version of the
