@@ -91,7 +91,9 @@ END IF;
 
         let mut found: i32 = connections.run(&read_version, timeout).await?.try_get(0)?;
         if found < supported {
-            let statements = format!("{} {read_version}", self.script(schema));
+            // The log would otherwise get the notice that `versions` exists.
+            let statements =
+                format!("SET LOCAL client_min_messages = warning; {} {read_version}", self.script(schema));
             found = connections.run(&statements, timeout.max(INSTALL_TIMEOUT)).await?.try_get(0)?;
         }
 

@@ -350,6 +350,9 @@ impl RequestWithSteps {
         let error = match (run.cause(), status) {
             // A panic drops its step, which then looks like the cause.
             (_, Some(status)) if status.reason() == Reason::Panicked => Some(status.error_text()),
+            (Some(cause), _) if self.steps.durable.is_some() && run.is_stopped_by_recorded_error() => {
+                Some(statuses::recorded_error(&cause.text))
+            }
             (Some(cause), _) => Some(cause.text.clone()),
             (None, status) => status.map(Status::error_text),
         };
@@ -362,7 +365,11 @@ impl RequestWithSteps {
             return;
         }
         storage.records.unfinished.remove(self.request.record);
-        log!(info, steps, "a retry has finished a request");
+        if steps.durable.as_ref().is_some_and(|durable| durable.history.is_some()) {
+            log!(info, steps, "the workers have finished a durable request");
+        } else {
+            log!(info, steps, "a retry has finished a request");
+        }
 
         let ids = steps.skipped_ids(&run).into_iter().map(|id| id.to_string());
         for step in run.skipped_effects().into_iter().map(str::to_owned).chain(ids) {

@@ -35,8 +35,16 @@ pub(super) fn unstored_error(name: &str) -> Status {
 /// The error for a durable request whose handler has returned the error with this text, without marking it.
 pub(super) fn unmarked_error(text: &str) -> Status {
     request_incomplete(&format!(
-        "the method has returned an error after a step (if it is final, pass exactly that value through `Context::final_error`): {text}"
+        "the method has returned an error after a step (if it is a refusal and no outage, pass exactly that value through \
+         `Context::final_error`): {text}"
     ))
+}
+
+/// The cause for the operator of a durable request whose last step has returned the recorded error with this text.
+pub(super) fn recorded_error(text: &str) -> String {
+    format!(
+        "each run gets this error again, until the method ends the request with `Context::final_error`: {text}"
+    )
 }
 
 /// Returns the error for the caller of an open durable request, whose run has ended with `cause`.
