@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `run_step`, `step_error`, `context` | the methods that a handler calls |
 //! | `open_step`, `made_calls`, `step_value` | one running step, which sends its calls and stores its value |
-//! | `request` | the start and the end of a run, and its warnings |
+//! | `request`, `report` | the start and the end of a run, and its lines in the log |
 //! | `durable_run`, `schedule` | a run of a durable request, and the time of its next one |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
 //! | `run`, `replay` | the decisions of one run, without I/O |
@@ -24,6 +24,7 @@ pub(super) mod log;
 mod made_calls;
 mod open_step;
 mod replay;
+mod report;
 mod request;
 mod run;
 mod run_step;

@@ -9,40 +9,24 @@ use uuid::Uuid;
 use super::{
     durable_run::DurableRun,
     encoding,
-    journal::Step,
     local::LocalJournals,
+    report::ERROR_BYTES_MAX,
     run::Run,
     schedule, statuses,
     storage::{Storage, Writes},
 };
 use crate::{
-    base::{Code, Executed, MethodId, Reason, ResponseKind, Status, log_limit::warning_due},
-    call::{Context, KeyedExecution, MethodName, Request, Response},
+    base::{Executed, MethodId, Reason, ResponseKind, Status},
+    call::{Context, KeyedExecution, MethodName, Response},
     descriptor::MethodLayout,
     idempotency::{
         interface::ClaimedRecord,
-        request::{RunningRequest, Unfinished, now},
-        values::{RequestKey, RequestOutcome, share_owner},
+        request::RunningRequest,
+        values::{RequestKey, RequestOutcome},
     },
     transport::Identity,
     wire::truncate_text,
 };
-
-/// The maximum length of a step's error in the log.
-const ERROR_BYTES_MAX: usize = 512;
-
-/// Logs an event with the fields that identify the request.
-macro_rules! log {
-    ($level:ident, $steps:expr, $($fields:tt)*) => {
-        tracing::$level!(
-            target: Steps::LOG_TARGET,
-            method = &*$steps.method_name,
-            caller = share_owner($steps.caller.as_ref()),
-            request_id = %$steps.request_id,
-            $($fields)*
-        )
-    };
-}
 
 /// A running request of a method that can have steps.
 #[derive(Debug)]
@@ -54,11 +38,11 @@ pub(crate) struct RequestWithSteps {
 /// The steps of one run of a handler.
 #[derive(Debug)]
 pub(crate) struct Steps {
-    caller: Option<Identity>,
+    pub(super) caller: Option<Identity>,
     method: MethodId,
-    method_name: MethodName,
+    pub(super) method_name: MethodName,
     layout: Option<&'static MethodLayout>,
-    request_id: Uuid,
+    pub(super) request_id: Uuid,
     local: Arc<LocalJournals>,
     pub(crate) durable: Option<DurableRun>,
     pub(super) run: Mutex<Run>,
@@ -147,42 +131,6 @@ impl Steps {
         !is_finished
     }
 
-    /// Warns about a step whose result can differ from the one that its handler expects.
-    pub(super) fn warn(&self, step: &str, message: &'static str) {
-        if let Some(suppressed) = warning_due(message, step) {
-            log!(warn, self, step, suppressed, "{message}");
-        }
-    }
-
-    /// Warns once per method if a durable request calls a keyed one that cannot run again after a crash.
-    pub(super) fn check_called_method(&self, call: &Request) {
-        let is_known_to_stop = call.layout.is_some() && !call.permits_rerun();
-
-        if let Some(durable) = &self.durable
-            && is_known_to_stop
-            && durable.warned_calls.add(call.method)
-        {
-            log!(
-                warn,
-                self,
-                called = &*call.name,
-                "a durable method calls a keyed one that does not run again, so a crash of its worker leaves the request to an \
-                 operator; give the called method `durable` or `on_unknown = \"rerun\"`"
-            );
-        }
-    }
-
-    /// Only the log gets the error of a database, which can contain addresses and user names.
-    fn handle_storage_error(&self, cause: Status) -> Status {
-        if cause.reason() != Reason::StoreUnavailable || cause.retry_after().is_some() {
-            return cause;
-        }
-        if let Some(suppressed) = warning_due("failed journal", "") {
-            log!(warn, self, error = cause.message(), suppressed, "cannot use the journal of a request");
-        }
-        cause.with_message("the journal of the steps is unavailable (the log of the server has the cause)")
-    }
-
     /// Returns an error if an error of the handler would end the request before an effect of an earlier run.
     fn check_not_stopped_early(&self, run: &Run) -> Result<(), Status> {
         let has_stopped_early = run.has_stopped_early()
@@ -200,7 +148,7 @@ impl Steps {
     }
 
     /// Returns the steps that the run has left out, and whose names the journal lacks.
-    fn skipped_ids(&self, run: &Run) -> BTreeSet<Uuid> {
+    pub(super) fn skipped_ids(&self, run: &Run) -> BTreeSet<Uuid> {
         if run.logged_only.is_empty() {
             return BTreeSet::new();
         }
@@ -295,14 +243,7 @@ impl RequestWithSteps {
 
         // No later step has undone the effect, so a person may have to.
         if let Some(cause) = untyped.or_else(|| run.error_after_effect(ResponseKind::TypedError)) {
-            let (step, error) = (run.name_of(cause.step), truncate_text(&cause.text, ERROR_BYTES_MAX));
-            log!(
-                warn,
-                self.steps,
-                step,
-                error,
-                "a typed error has ended a request after an effect; mark passing errors with `not_executed`"
-            );
+            self.steps.warn_of_typed_error(run.name_of(cause.step), &cause.text);
         }
         Ok(true)
     }
@@ -341,81 +282,6 @@ impl RequestWithSteps {
             None => statuses::left_to_operator(status),
         };
     }
-
-    /// Returns the step at which a run has stopped, and the cause for the log.
-    fn describe_failure(&self, status: Option<&Status>) -> (Option<String>, Option<String>) {
-        let run = self.steps.run.lock();
-        let step = run.cause().map(|cause| run.name_of(cause.step).to_owned());
-
-        let error = match (run.cause(), status) {
-            // A panic drops its step, which then looks like the cause.
-            (_, Some(status)) if status.reason() == Reason::Panicked => Some(status.error_text()),
-            (Some(cause), _) if self.steps.durable.is_some() && run.is_stopped_by_recorded_error() => {
-                Some(statuses::recorded_error(&cause.text))
-            }
-            (Some(cause), _) => Some(cause.text.clone()),
-            (None, status) => status.map(Status::error_text),
-        };
-        (step, error.map(|text| truncate_text(&text, ERROR_BYTES_MAX).to_owned()))
-    }
-
-    fn report_finished(&self, storage: &Storage<'_>) {
-        let (steps, run) = (&self.steps, self.steps.run.lock());
-        if !self.request.is_rerun {
-            return;
-        }
-        storage.records.unfinished.remove(self.request.record);
-        if steps.durable.as_ref().is_some_and(|durable| durable.history.is_some()) {
-            log!(info, steps, "the workers have finished a durable request");
-        } else {
-            log!(info, steps, "a retry has finished a request");
-        }
-
-        let ids = steps.skipped_ids(&run).into_iter().map(|id| id.to_string());
-        for step in run.skipped_effects().into_iter().map(str::to_owned).chain(ids) {
-            log!(
-                warn,
-                steps,
-                step,
-                "a request has finished without a step that may have taken effect in an earlier run"
-            );
-        }
-    }
-
-    /// Logs each request with an effect at least once. `status` is `None` if the caller gets the error of the handler.
-    fn report_unfinished(&self, status: Option<&Status>, is_open: bool) {
-        let (step, error) = self.describe_failure(status);
-        let (steps, run) = (&self.steps, self.steps.run.lock());
-        let has_effect =
-            run.journal.steps().iter().any(Step::may_have_effect) || run.journal.header.gap_since.is_some();
-        let is_stuck = status.is_some_and(|status| status.code() == Code::FailedPrecondition);
-
-        let records = self.request.records.upgrade();
-        let is_new = has_effect
-            && records.is_none_or(|records| {
-                records.unfinished.add(
-                    now(),
-                    self.request.record,
-                    &steps.method_name,
-                    Unfinished { is_stuck, needs_caller: !is_open },
-                )
-            });
-        let is_held = is_open && run.needs_operator;
-        if !is_new && !is_held && warning_due("unfinished request", &steps.method_name).is_none() {
-            return;
-        }
-
-        let (step, error) = (step.as_deref(), error.as_deref());
-        if is_held {
-            log!(error, steps, step, error, "a durable request waits for an operator");
-        } else if is_stuck {
-            log!(error, steps, step, error, has_effect, "a step has failed, and a retry alone does not help");
-        } else if is_open {
-            log!(warn, steps, step, error, "a durable request has failed, and the workers run it again");
-        } else {
-            log!(warn, steps, step, error, has_effect, "a request is unfinished until its caller retries it");
-        }
-    }
 }
 
 impl Drop for RequestWithSteps {
@@ -446,17 +312,7 @@ impl KeyedExecution for RequestWithSteps {
     }
 
     fn handle_metadata_read(&self) {
-        let steps = &self.steps;
-        if steps.durable.is_some()
-            && let Some(suppressed) = warning_due("metadata of a durable method", &steps.method_name)
-        {
-            log!(
-                warn,
-                steps,
-                suppressed,
-                "a durable method reads metadata, which is empty because no later run could have it; pass the value as an argument"
-            );
-        }
+        self.steps.warn_of_metadata_read();
     }
 
     fn check_complete(&self) -> Result<(), Status> {

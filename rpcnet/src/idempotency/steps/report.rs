@@ -1,0 +1,172 @@
+//! What the log and the operator learn about a request with steps.
+
+use super::{
+    journal::Step,
+    request::{RequestWithSteps, Steps},
+    statuses,
+    storage::Storage,
+};
+use crate::{
+    base::{Code, Reason, Status, log_limit::warning_due},
+    call::Request,
+    idempotency::{
+        request::{Unfinished, now},
+        values::share_owner,
+    },
+    wire::truncate_text,
+};
+
+/// The maximum length of a step's error in the log.
+pub(super) const ERROR_BYTES_MAX: usize = 512;
+
+/// Logs an event with the fields that identify the request.
+macro_rules! log {
+    ($level:ident, $steps:expr, $($fields:tt)*) => {
+        tracing::$level!(
+            target: Steps::LOG_TARGET,
+            method = &*$steps.method_name,
+            caller = share_owner($steps.caller.as_ref()),
+            request_id = %$steps.request_id,
+            $($fields)*
+        )
+    };
+}
+
+impl Steps {
+    /// Warns about a step whose result can differ from the one that its handler expects.
+    pub(super) fn warn(&self, step: &str, message: &'static str) {
+        if let Some(suppressed) = warning_due(message, step) {
+            log!(warn, self, step, suppressed, "{message}");
+        }
+    }
+
+    /// Warns once per method if a durable request calls a keyed one that cannot run again after a crash.
+    pub(super) fn check_called_method(&self, call: &Request) {
+        let is_known_to_stop = call.layout.is_some() && !call.permits_rerun();
+
+        if let Some(durable) = &self.durable
+            && is_known_to_stop
+            && durable.warned_calls.add(call.method)
+        {
+            log!(
+                warn,
+                self,
+                called = &*call.name,
+                "a durable method calls a keyed one that does not run again, so a crash of its worker leaves the request to an \
+                 operator; give the called method `durable` or `on_unknown = \"rerun\"`"
+            );
+        }
+    }
+
+    /// Only the log gets the error of a database, which can contain addresses and user names.
+    pub(super) fn handle_storage_error(&self, cause: Status) -> Status {
+        if cause.reason() != Reason::StoreUnavailable || cause.retry_after().is_some() {
+            return cause;
+        }
+        if let Some(suppressed) = warning_due("failed journal", "") {
+            log!(warn, self, error = cause.message(), suppressed, "cannot use the journal of a request");
+        }
+        cause.with_message("the journal of the steps is unavailable (the log of the server has the cause)")
+    }
+
+    pub(super) fn warn_of_typed_error(&self, step: &str, error: &str) {
+        let error = truncate_text(error, ERROR_BYTES_MAX);
+        log!(
+            warn,
+            self,
+            step,
+            error,
+            "a typed error has ended a request after an effect; mark passing errors with `not_executed`"
+        );
+    }
+
+    pub(super) fn warn_of_metadata_read(&self) {
+        if self.durable.is_some()
+            && let Some(suppressed) = warning_due("metadata of a durable method", &self.method_name)
+        {
+            log!(
+                warn,
+                self,
+                suppressed,
+                "a durable method reads metadata, which is empty because no later run could have it; pass the value as an argument"
+            );
+        }
+    }
+}
+
+impl RequestWithSteps {
+    /// Returns the step at which a run has stopped, and the cause for the log.
+    pub(super) fn describe_failure(&self, status: Option<&Status>) -> (Option<String>, Option<String>) {
+        let run = self.steps.run.lock();
+        let step = run.cause().map(|cause| run.name_of(cause.step).to_owned());
+
+        let error = match (run.cause(), status) {
+            // A panic drops its step, which then looks like the cause.
+            (_, Some(status)) if status.reason() == Reason::Panicked => Some(status.error_text()),
+            (Some(cause), _) if self.steps.durable.is_some() && run.is_stopped_by_recorded_error() => {
+                Some(statuses::recorded_error(&cause.text))
+            }
+            (Some(cause), _) => Some(cause.text.clone()),
+            (None, status) => status.map(Status::error_text),
+        };
+        (step, error.map(|text| truncate_text(&text, ERROR_BYTES_MAX).to_owned()))
+    }
+
+    pub(super) fn report_finished(&self, storage: &Storage<'_>) {
+        let (steps, run) = (&self.steps, self.steps.run.lock());
+        if !self.request.is_rerun {
+            return;
+        }
+        storage.records.unfinished.remove(self.request.record);
+        if steps.durable.as_ref().is_some_and(|durable| durable.history.is_some()) {
+            log!(info, steps, "the workers have finished a durable request");
+        } else {
+            log!(info, steps, "a retry has finished a request");
+        }
+
+        let ids = steps.skipped_ids(&run).into_iter().map(|id| id.to_string());
+        for step in run.skipped_effects().into_iter().map(str::to_owned).chain(ids) {
+            log!(
+                warn,
+                steps,
+                step,
+                "a request has finished without a step that may have taken effect in an earlier run"
+            );
+        }
+    }
+
+    /// Logs each request with an effect at least once. `status` is `None` if the caller gets the error of the handler.
+    pub(super) fn report_unfinished(&self, status: Option<&Status>, is_open: bool) {
+        let (step, error) = self.describe_failure(status);
+        let (steps, run) = (&self.steps, self.steps.run.lock());
+        let has_effect =
+            run.journal.steps().iter().any(Step::may_have_effect) || run.journal.header.gap_since.is_some();
+        let is_stuck = status.is_some_and(|status| status.code() == Code::FailedPrecondition);
+
+        let records = self.request.records.upgrade();
+        let is_new = has_effect
+            && records.is_none_or(|records| {
+                records.unfinished.add(
+                    now(),
+                    self.request.record,
+                    &steps.method_name,
+                    Unfinished { is_stuck, needs_caller: !is_open },
+                )
+            });
+        let is_held = is_open && run.needs_operator;
+        if !is_new && !is_held && warning_due("unfinished request", &steps.method_name).is_none() {
+            return;
+        }
+
+        let (step, error) = (step.as_deref(), error.as_deref());
+        if is_held {
+            log!(error, steps, step, error, "a durable request waits for an operator");
+        } else if is_stuck {
+            log!(error, steps, step, error, has_effect, "a step has failed, and a retry alone does not help");
+        } else if is_open {
+            log!(warn, steps, step, error, "a durable request has failed, and the workers run it again");
+        } else {
+            log!(warn, steps, step, error, has_effect, "a request is unfinished until its caller retries it");
+        }
+    }
+}
