@@ -127,6 +127,9 @@ BEGIN
 
     IF v_ended <> '{}' THEN
         PERFORM rpcnet.unpin(v_ended, p_kept_min);
+
+        -- Those that it has left must not hide the due requests behind them.
+        UPDATE rpcnet.requests SET run_at = v_now + p_lease WHERE id = ANY (v_ended);
     END IF;
     IF p_rows_max = 0 AND p_room > 0 THEN
         RETURN QUERY SELECT NULL::rpcnet.requests, NULL::uuid, NULL::uuid, NULL::boolean;

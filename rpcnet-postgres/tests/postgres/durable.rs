@@ -275,15 +275,18 @@ async fn a_sweep_finds_an_ended_request_behind_many_open_ones() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn one_sweep_copies_at_most_4_mib_of_arguments() {
+async fn one_sweep_copies_at_most_4_mib_of_arguments_and_the_rest_is_not_due() {
     let postgres = start_postgres();
     let _worker = Worker::without_runner(&postgres.url()).await;
     postgres.sql(
         "WITH pinned AS (INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, 1, now(), \
-             clock_timestamp() + '999 years', '1h', false, 'responded', '' FROM generate_series(1, 10) RETURNING id) \
+             clock_timestamp() + '999 years', '1h', false, 'responded', '' FROM generate_series(1, 14) RETURNING id) \
          INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id) \
              SELECT id, 'prod', 'Files/import', id, repeat('f', 1 << 20), now(), now(), 1 FROM pinned",
     );
+
+    postgres.sql("SELECT FROM rpcnet.take_requests('prod', 1, 0, 16, 500, '1h', '1 day')");
+    assert_eq!(postgres.sql("SELECT count(*), bool_and(run_at > now()) FROM rpcnet.requests"), "10|t");
 
     for expected in ["4", "4", "2", "0"] {
         assert_eq!(postgres.sql("SELECT unpinned FROM rpcnet.sweep_pins(0, 500, '1 day')"), expected);

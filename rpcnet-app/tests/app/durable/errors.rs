@@ -120,6 +120,44 @@ async fn the_log_names_the_mark_for_a_recorded_error_and_not_for_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_log_has_the_outage_that_follows_a_tolerated_refusal() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, _| async move {
+        ctx.run_step("tip", |id| tiers.charge(id, DECLINED)).await.unwrap_err();
+        Err(ShopError::Unavailable("no connection".into()))
+    })
+    .await;
+
+    let warnings = Warnings::capture();
+    shop.assert_continued(5).await;
+    assert_contains(&warnings.lines_with("the workers run it again")[0], &["no connection", "Declined"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_of_another_type_does_not_match_a_variant_for_unknown_errors() {
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Open {
+        Declined,
+        #[serde(other)]
+        Unknown,
+    }
+
+    #[rpc_trait]
+    trait Labels {
+        #[rpc(keyed, on_unknown = "rerun")]
+        async fn buy(&self, ctx: Context) -> Result<u64, Open> {
+            ctx.run_step("label", |_| provider_declines()).await.unwrap_err();
+            let _ = ctx.final_error("Refused");
+            Err(Open::Unknown)
+        }
+    }
+    impl Labels for () {}
+
+    discard_other_logs();
+    assert_eq!(LabelsClient::in_process(()).buy().await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_mark_applies_only_to_its_own_error() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, cents| async move {

@@ -87,7 +87,12 @@ pub(super) fn response_as_json(method: Option<&MethodLayout>, response: &Respons
 /// Returns a hash that is equal for errors with equal values, also if a map has its entries in another order.
 pub(super) fn hash_of_error(method: Option<&MethodLayout>, json: &[u8]) -> Uuid {
     let canonical = method.and_then(|method| method.err.canonical_message(json));
-    Uuid::new_v5(&Uuid::nil(), canonical.as_deref().unwrap_or(json))
+    let value = Uuid::new_v5(&Uuid::nil(), canonical.as_deref().unwrap_or(json));
+
+    // Decoding can make other errors equal, as with `#[serde(other)]`. Only the order of the bytes may differ.
+    let mut bytes = json.to_vec();
+    bytes.sort_unstable();
+    Uuid::new_v5(&value, &bytes)
 }
 
 /// Returns `None` if this version of the method cannot read the response.

@@ -3,7 +3,6 @@
 use super::{
     journal::Step,
     request::{RequestWithSteps, Steps},
-    statuses,
     storage::Storage,
 };
 use crate::{
@@ -102,9 +101,12 @@ impl RequestWithSteps {
 
         let error = match (run.cause(), status) {
             // A panic drops its step, which then looks like the cause.
-            (_, Some(status)) if status.reason() == Reason::Panicked => Some(status.error_text()),
-            (Some(cause), _) if self.steps.durable.is_some() && run.is_stopped_by_recorded_error() => {
-                Some(statuses::recorded_error(&cause.text))
+            (_, Some(status)) if status.reason() == Reason::Panicked && !run.needs_operator => {
+                Some(status.error_text())
+            }
+            // The handler can have tolerated the error of its step, and failed for another reason.
+            (Some(cause), Some(status)) if self.steps.durable.is_some() && run.has_no_failure() => {
+                Some(format!("{} (the step has returned: {})", status.error_text(), cause.text))
             }
             (Some(cause), _) => Some(cause.text.clone()),
             (None, status) => status.map(Status::error_text),

@@ -289,6 +289,9 @@ impl Drop for RequestWithSteps {
         let writes = self.steps.writes.get_mut();
         if writes.has_begun && !writes.has_ended {
             let is_open = writes.is_open;
+
+            // An aborted run cannot hold its request.
+            self.steps.run.get_mut().needs_operator = false;
             self.report_unfinished(Some(&statuses::request_incomplete("the run was aborted")), is_open);
         }
     }

@@ -423,9 +423,9 @@ impl Run {
         self.last_reached.is_some_and(|step| self.errors.contains_key(&step) && !is_passing(step))
     }
 
-    /// Returns whether only the recorded error of the last step keeps the request from a result.
-    pub(super) fn is_stopped_by_recorded_error(&self) -> bool {
-        self.failure.is_none() && self.provisional.is_empty() && self.ends_with_final_error()
+    /// Returns whether each step has ended with a value, or with an error that the handler may act on.
+    pub(super) fn has_no_failure(&self) -> bool {
+        self.failure.is_none()
     }
 
     fn provisional_errors(&self, kind: ResponseKind) -> impl Iterator<Item = &StepCause> {

@@ -40,13 +40,6 @@ pub(super) fn unmarked_error(text: &str) -> Status {
     ))
 }
 
-/// The cause for the operator of a durable request whose last step has returned the recorded error with this text.
-pub(super) fn recorded_error(text: &str) -> String {
-    format!(
-        "each run gets this error again, until the method ends the request with `Context::final_error`: {text}"
-    )
-}
-
 /// Returns the error for the caller of an open durable request, whose run has ended with `cause`.
 pub(super) fn left_to_workers(cause: &Status) -> Status {
     let cause = match cause.reason() {

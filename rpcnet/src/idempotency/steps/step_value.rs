@@ -41,7 +41,11 @@ impl OpenStep {
         self.check_calls(&calls)?;
 
         if calls.lacks_keyed_response {
-            return Err(self.fail_without_response(&calls, statuses::hidden_failure().to_string()));
+            let mut cause = statuses::hidden_failure().to_string();
+            if let Some(failure) = &calls.keyed_failure {
+                cause = format!("{cause}: {}", failure.error_text());
+            }
+            return Err(self.fail_without_response(&calls, cause));
         }
         if self.has_left_out_keyed_call(&calls) {
             return Err(self.fail(
