@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `run_step`, `step_error`, `context` | the methods that a handler calls |
 //! | `open_step`, `made_calls`, `step_value` | one running step, which sends its calls and stores its value |
-//! | `request`, `report` | the start and the end of a run, and its lines in the log |
+//! | `state`, `request`, `report` | the state of a run, its start and its end, and its lines in the log |
 //! | `durable_run`, `schedule` | a run of a durable request, and the time of its next one |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
 //! | `run`, `replay` | the decisions of one run, without I/O |
@@ -29,6 +29,7 @@ mod request;
 mod run;
 mod run_step;
 pub(crate) mod schedule;
+mod state;
 mod statuses;
 mod step_error;
 mod step_value;
@@ -38,5 +39,5 @@ pub use self::step_error::StepError;
 pub(crate) use self::{
     durable_run::{DurableRun, WarnedCalls},
     local::LocalJournals,
-    request::{RequestWithSteps, Steps},
+    state::{RequestWithSteps, Steps},
 };

@@ -11,8 +11,8 @@ use super::{
     encoding,
     journal::{CallId, CallIndex, CallKind},
     made_calls::{Handling, MadeCalls, StepKind},
-    request::RequestWithSteps,
     run::{CallEnd, Run},
+    state::RequestWithSteps,
     statuses,
 };
 use crate::{

@@ -2,7 +2,7 @@
 
 use super::{
     journal::Step,
-    request::{RequestWithSteps, Steps},
+    state::{RequestWithSteps, Steps},
     storage::Storage,
 };
 use crate::{

@@ -1,84 +1,26 @@
 //! The start and the end of a run that can have steps.
 
-use std::{any::Any, collections::BTreeSet, sync::Arc};
+use std::any::Any;
 
-use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
-use uuid::Uuid;
 
 use super::{
-    durable_run::DurableRun,
     encoding,
-    local::LocalJournals,
     report::ERROR_BYTES_MAX,
     run::Run,
-    schedule, statuses,
-    storage::{Storage, Writes},
+    schedule,
+    state::{RequestWithSteps, Steps},
+    statuses,
+    storage::Storage,
 };
 use crate::{
-    base::{Executed, MethodId, Reason, ResponseKind, Status},
-    call::{Context, KeyedExecution, MethodName, Response},
-    descriptor::MethodLayout,
-    idempotency::{
-        interface::ClaimedRecord,
-        request::RunningRequest,
-        values::{RequestKey, RequestOutcome},
-    },
-    transport::Identity,
+    base::{Executed, Reason, ResponseKind, Status},
+    call::{Context, KeyedExecution, Response},
+    idempotency::{interface::ClaimedRecord, values::RequestOutcome},
     wire::truncate_text,
 };
 
-/// A running request of a method that can have steps.
-#[derive(Debug)]
-pub(crate) struct RequestWithSteps {
-    pub(crate) request: RunningRequest,
-    pub(crate) steps: Box<Steps>,
-}
-
-/// The steps of one run of a handler.
-#[derive(Debug)]
-pub(crate) struct Steps {
-    pub(super) caller: Option<Identity>,
-    method: MethodId,
-    pub(super) method_name: MethodName,
-    layout: Option<&'static MethodLayout>,
-    pub(super) request_id: Uuid,
-    local: Arc<LocalJournals>,
-    pub(crate) durable: Option<DurableRun>,
-    pub(super) run: Mutex<Run>,
-    writes: tokio::sync::Mutex<Writes>,
-}
-
 impl Steps {
-    /// The target of the events. Applications name it in their filters, so it must not change.
-    pub(crate) const LOG_TARGET: &str = "rpcnet::steps";
-
-    pub(crate) fn new(
-        key: RequestKey<'_>,
-        method_name: &MethodName,
-        layout: Option<&'static MethodLayout>,
-        local: &Arc<LocalJournals>,
-        durable: Option<DurableRun>,
-    ) -> Box<Self> {
-        let is_open = durable.as_ref().is_some_and(|run| run.history.is_some());
-
-        Box::new(Self {
-            caller: key.caller.cloned(),
-            method: key.method,
-            method_name: method_name.clone(),
-            layout,
-            request_id: key.request_id,
-            local: Arc::clone(local),
-            durable,
-            run: Mutex::default(),
-            writes: tokio::sync::Mutex::new(Writes::new(is_open)),
-        })
-    }
-
-    pub(super) fn key(&self) -> RequestKey<'_> {
-        RequestKey { caller: self.caller.as_ref(), method: self.method, request_id: self.request_id }
-    }
-
     /// Reads the journal, before the handler of a rerun starts.
     pub(crate) async fn load(context: &Context) -> Result<(), Status> {
         let Some(request) = RequestWithSteps::of_handler(context) else { return Ok(()) };
@@ -145,14 +87,6 @@ impl Steps {
             true => Err(statuses::request_failed(problem)),
             false => Err(statuses::request_incomplete(problem)),
         }
-    }
-
-    /// Returns the steps that the run has left out, and whose names the journal lacks.
-    pub(super) fn skipped_ids(&self, run: &Run) -> BTreeSet<Uuid> {
-        if run.logged_only.is_empty() {
-            return BTreeSet::new();
-        }
-        &run.logged_only - &run.reached_steps().map(|name| self.key().step_id(name)).collect()
     }
 }
 

@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use super::{
-    journal::CallId, made_calls::StepKind, open_step::OpenStep, request::RequestWithSteps,
+    journal::CallId, made_calls::StepKind, open_step::OpenStep, state::RequestWithSteps,
     step_error::StepError,
 };
 use crate::{base::error_text, call::Context, codec::Codec};
