@@ -117,7 +117,7 @@ mod tests {
     fn a_fixed_cell_may_get_better_but_not_worse() {
         let cell = "Flood, 50 ms, clients: 1, tiers: 1";
 
-        assert_eq!([100.0, 98.0, 97.0].map(|value| passes(cell, Protected, value)), [true, true, false]);
+        assert_eq!([100.0, 97.0, 96.0].map(|value| passes(cell, Protected, value)), [true, true, false]);
         assert_eq!([0.0, 0.9, f64::NAN].map(|value| passes(cell, Median, value)), [true, false, false]);
         assert!(!passes(cell, UsefulWork, 94.0), "the goal is the bound");
     }
