@@ -106,7 +106,8 @@ impl RequestWithSteps {
             }
             // The handler can have tolerated the error of its step, and failed for another reason.
             (Some(cause), Some(status)) if self.steps.durable.is_some() && run.has_no_failure() => {
-                Some(format!("{} (the step has returned: {})", status.error_text(), cause.text))
+                let step_error = truncate_text(&cause.text, ERROR_BYTES_MAX / 4);
+                Some(format!("the step has returned \"{step_error}\", and {}", status.error_text()))
             }
             (Some(cause), _) => Some(cause.text.clone()),
             (None, status) => status.map(Status::error_text),
