@@ -1,4 +1,4 @@
-//! What the log and the operator learn about a request with steps.
+//! The log lines of a request with steps, and the description of its failure for an operator.
 
 use super::{
     journal::Step,

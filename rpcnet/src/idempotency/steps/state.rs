@@ -1,4 +1,4 @@
-//! What a worker keeps about the steps of a running request.
+//! The state of the steps of a running request.
 
 use std::{collections::BTreeSet, sync::Arc};
 
