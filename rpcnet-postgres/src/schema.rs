@@ -103,6 +103,23 @@ END IF;
         Ok(())
     }
 
+    /// Returns whether an open store has this part. It needs no right besides those of the store.
+    pub(crate) async fn is_installed(
+        &self,
+        connections: &Connections,
+        schema: &str,
+        timeout: Duration,
+    ) -> Result<bool, DatabaseError> {
+        let supported = self.steps.len() as i32;
+
+        match connections.run(&self.version_sql(schema), timeout).await?.try_get(0)? {
+            found if found > supported => {
+                Err(DatabaseError::NewerSchema { part: self.part, found, supported })
+            }
+            found => Ok(found == supported),
+        }
+    }
+
     fn version_sql(&self, schema: &str) -> String {
         format!("SELECT coalesce(max(version), 0) FROM {schema}.versions WHERE part = '{}'", self.part)
     }

@@ -73,11 +73,12 @@ pub use crate::server::{
 pub use crate::idempotency::{Batch, Batches, StoreUrl, namespace_name, warn_about_other_window};
 
 // Durable methods. `rpcnet-postgres` and the testkit of `rpcnet-cluster` store their open requests, and the
-// node of a worker decides whether it continues them.
+// node of a worker decides whether it continues them. Its report has their summary.
 pub use crate::{
     idempotency::{
-        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, EndedRequest, Lane, MemoryRecords,
-        NextRun, OpenRequest, RunHistory,
+        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, EndedRequest, Lane, ListPosition,
+        MemoryRecords, NextRun, OVERDUE_AFTER, OpenRequest, OpenSummary, RequestQuery, RequestRow,
+        RunHistory, Stop,
     },
     server::keyed::node::DurableHost,
 };

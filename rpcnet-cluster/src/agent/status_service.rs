@@ -55,7 +55,7 @@ impl ClusterMembership {
     ///
     /// The methods return the members, the server's call counts and its access rules. **Without an access rule for `rpcnet/*` or `*`,
     /// every client that can connect may read them.** The texts of errors need a rule for `rpcnet/*`, or an unsecured loopback port.
-    /// The methods do not keep the node running.
+    /// The methods do not keep the node running. Those of [`rpcnet::requests`] come with them.
     ///
     /// The server also starts to log its full limits, each with the caller that holds most of it.
     ///
@@ -93,6 +93,8 @@ impl ClusterMembership {
                 Context::current().is_some_and(|call| handle.may_read_error_texts(CLIENT_METHOD, &call));
             std::future::ready(node.client_view(NodeId::new(worker)).for_reader(may_read_texts))
         })?;
+
+        server.serve_requests()?;
 
         if tokio::runtime::Handle::try_current().is_ok() {
             task::spawn(log_server_problems(server.handle()));

@@ -152,7 +152,8 @@ impl Verdict {
                 Reason::RequestIdReused
                 | Reason::AlreadyCompleted
                 | Reason::OutcomeUnknown
-                | Reason::DedupWindowExceeded,
+                | Reason::DedupWindowExceeded
+                | Reason::RequestCancelled,
                 _,
             ) => Self { health: Ending::Unrelated, ..Self::FINAL },
             (
@@ -250,6 +251,7 @@ mod tests {
         StoreUnavailable+delay  nuy  Elsewhere     Budget      Failed          ---  Error
         QuotaExceeded           nuy  Never         Budget      Unrelated       ---  -
         StepIncomplete          nuy  Never         Budget      Failed          ---  -
+        RequestCancelled        nuy  Never         Budget      Unrelated       ---  -
         NoWorkers               nuy  Never         Budget      Failed          ---  -
         QuorumLost              n    Always        Budget      Failed          ---  -
         QuorumLost              uy   IfSafe        Budget      Failed          ---  Error
@@ -296,6 +298,7 @@ mod tests {
             StoreUnavailable,
             QuotaExceeded,
             StepIncomplete,
+            RequestCancelled,
         ];
         let status = |reason| Status::new(reason, executed, "");
         let with_delay = |reason| status(reason).with_retry_after(Duration::from_millis(100));

@@ -15,7 +15,10 @@ use rpcnet::{
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
     transport::memory::MemoryHost,
-    workspace::{Demand, DurableStore, EndedRequest, MemoryRecords, NextRun, OpenRequest},
+    workspace::{
+        Demand, DurableStore, EndedRequest, MemoryRecords, NextRun, OpenRequest, OpenSummary, RequestQuery,
+        RequestRow,
+    },
 };
 use serde::Serialize;
 use tokio::time::sleep;
@@ -264,5 +267,21 @@ impl DurableStore for TestStore {
             table.schedule(record, next);
             Ok(())
         })
+    }
+
+    fn summarize<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, Vec<OpenSummary>> {
+        self.run(|table| Ok(table.summarize(cluster)))
+    }
+
+    fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>> {
+        self.run(|table| Ok(table.list(query)))
+    }
+
+    fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool> {
+        self.run(move |table| Ok(table.make_due(record)))
+    }
+
+    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
+        self.run(move |table| Ok(table.cancel(record, operator)))
     }
 }

@@ -8,6 +8,7 @@ mod history;
 mod journal;
 mod losses;
 mod lost_claims;
+mod operations;
 mod records;
 mod renewals;
 mod requests;
@@ -25,7 +26,10 @@ use rpcnet::{
         Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
-    workspace::{Demand, DurableStore, EndedRequest, LastingFault, NextRun, OpenRequest, StoreUrl},
+    workspace::{
+        Demand, DurableStore, EndedRequest, LastingFault, NextRun, OpenRequest, OpenSummary, RequestQuery,
+        RequestRow, StoreUrl,
+    },
 };
 use serde::Serialize;
 use sqlx::{PgPool, Postgres, Transaction};
@@ -368,6 +372,25 @@ impl DurableStore for PostgresStore {
 
     fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()> {
         Box::pin(async move { Ok(self.records.requests.schedule(record, next).await?) })
+    }
+
+    fn summarize<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, Vec<OpenSummary>> {
+        Box::pin(async {
+            self.records.requests.install().await?;
+            Ok(operations::summarize(&self.records.database, cluster).await?)
+        })
+    }
+
+    fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>> {
+        Box::pin(async { Ok(operations::list(&self.records.database, query).await?) })
+    }
+
+    fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool> {
+        Box::pin(async move { Ok(operations::make_due(&self.records.database, record).await?) })
+    }
+
+    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
+        Box::pin(async move { Ok(operations::cancel(&self.records.database, record, operator).await?) })
     }
 }
 

@@ -24,7 +24,10 @@ use crate::{
 };
 
 /// A part of its own, because a new version of the records would lock out earlier releases.
-pub(super) const SCHEMA: Schema = Schema { part: "requests", steps: &[include_str!("requests_v1.sql")] };
+pub(super) const SCHEMA: Schema = Schema {
+    part: "requests",
+    steps: &[concat!(include_str!("requests_v1.sql"), include_str!("cancel_v1.sql"))],
+};
 
 /// The value of `check_at` that keeps a record. Infinity would be mistaken for an entry of a journal.
 pub(super) const PIN: &str = "clock_timestamp() + interval '1000 years'";
@@ -38,9 +41,9 @@ const BATCH_ROWS: u32 = 500;
 /// The part of a lease for which a query continues through ended requests. Those that it has taken must start within that lease.
 const SEARCH_TIME_DIVISOR: u32 = 6;
 
-/// The columns that [`parse_request`] reads, of the request `q`.
-const COLUMNS: &str = "q.cluster, q.method, q.method_id, uuid_send(q.request_id) AS request_id, q.owner, q.identity, q.trace, \
-    q.arguments, q.failures, q.crashes, q.lane, (extract(epoch FROM clock_timestamp() - q.opened_at) * 1000000)::bigint AS age_micros, \
+/// The columns that [`parse_request`] reads of the request `q`, besides its arguments.
+pub(super) const COLUMNS: &str = "q.cluster, q.method, q.method_id, uuid_send(q.request_id) AS request_id, q.owner, q.identity, q.trace, \
+    q.failures, q.crashes, q.lane, (extract(epoch FROM clock_timestamp() - q.opened_at) * 1000000)::bigint AS age_micros, \
     (extract(epoch FROM q.run_at - clock_timestamp()) * 1000000)::bigint AS run_in_micros";
 
 /// The columns that [`parse_fingerprints`] reads, of the record `r`.
@@ -96,7 +99,7 @@ impl Requests {
     pub(super) async fn find_open(&self, record: RecordId) -> Result<Option<OpenRequest>, DatabaseError> {
         let schema = &self.database.schema;
         let query = format!(
-            "SELECT {COLUMNS}, {FINGERPRINTS}, false AS has_new_crash FROM {schema}.requests q JOIN {schema}.records r USING (id) \
+            "SELECT {COLUMNS}, q.arguments, {FINGERPRINTS}, false AS has_new_crash FROM {schema}.requests q JOIN {schema}.records r USING (id) \
              WHERE id = {} AND r.state <> 'responded'",
             uuid(record.to_bits())
         );
@@ -159,7 +162,7 @@ impl Requests {
             let room = demand.room.saturating_sub(taken.iter().filter(|open| demand.includes(open)).count());
             if room > 0 {
                 statements += &format!(
-                    "; SELECT {COLUMNS}, {FINGERPRINTS}, r.has_new_crash \
+                    "; SELECT {COLUMNS}, q.arguments, {FINGERPRINTS}, r.has_new_crash \
                      FROM {schema}.take_requests({}, {}, {}, {room}, {BATCH_ROWS}, {lease}, {kept_min}) r, \
                      LATERAL (SELECT (r.request).*) q",
                     text(cluster),
@@ -195,9 +198,10 @@ impl Requests {
 
         let statement = format!(
             "UPDATE {schema}.requests SET run_at = {run_at}, failures = {failures}, crashes = {crashes}, lane = {lane}, \
-             step = {}, error = {} WHERE id = {} AND run_at IS NOT NULL",
-            text_for_operators(next.step.as_deref()),
-            text_for_operators(Some(&next.error)),
+             step = {}, error = {}, is_refused = {} WHERE id = {} AND run_at IS NOT NULL",
+            text_for_operators(next.stop.step.as_deref()),
+            text_for_operators(next.stop.error.as_deref()),
+            next.stop.is_refused,
             uuid(record.to_bits()),
         );
         self.run(&statement).await?;
@@ -216,12 +220,12 @@ fn method_id(bits: u64) -> String {
 }
 
 /// Returns an expression of the type `text`, which cannot contain NUL.
-fn text_for_operators(value: Option<&str>) -> String {
+pub(super) fn text_for_operators(value: Option<&str>) -> String {
     value.map_or_else(|| "NULL".to_owned(), |value| text(&value.replace('\0', " ")))
 }
 
 /// Returns the rows of one statement among those of its transaction.
-fn rows_with<'a>(rows: &'a [PgRow], column: &'a str) -> impl Iterator<Item = &'a PgRow> {
+pub(super) fn rows_with<'a>(rows: &'a [PgRow], column: &'a str) -> impl Iterator<Item = &'a PgRow> {
     rows.iter().filter(move |row| row.try_column(column).is_ok())
 }
 
@@ -229,7 +233,7 @@ fn parse_fingerprints(row: &PgRow) -> Result<[u128; 2], DatabaseError> {
     Ok([row.try_get("fingerprint")?, row.try_get("value_fingerprint")?].map(u128::from_be_bytes))
 }
 
-fn parse_request(row: &PgRow) -> Result<OpenRequest, DatabaseError> {
+pub(super) fn parse_request(row: &PgRow) -> Result<OpenRequest, DatabaseError> {
     let count = |column: &str| row.try_get(column).map(|count: i64| count.clamp(0, u32::MAX.into()) as u32);
     let name = |column: &str| {
         let bytes: Option<Vec<u8>> = row.try_get(column)?;

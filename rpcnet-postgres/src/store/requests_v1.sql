@@ -18,7 +18,10 @@ CREATE TABLE rpcnet.requests (
     crashed_fence bigint,           -- the last run that is counted in crashes
     method_id bigint NOT NULL,
     owner bytea,                    -- these two names are in UTF-8, and can contain NUL
-    identity bytea
+    identity bytea,
+    is_refused boolean NOT NULL DEFAULT false,  -- whether the step needs the permission of an operator
+    cancelled_by text,
+    last_journal bytea[]            -- the entries that the journal of a cancelled request had
 );
 CREATE INDEX ON rpcnet.requests (cluster, method_id, lane, run_at);
 
@@ -32,7 +35,7 @@ $$;
 
 -- The claim of a durable request pins its record: it sets check_at to 1000 years ahead, so that rpcnet.expire of no release looks at
 -- it. This function unpins those records of p_ids that have a response, or have passed their window without a step. It also deletes
--- their requests, and returns their number.
+-- their requests, and returns their number. A cancelled request stays for as long as its response is kept.
 CREATE FUNCTION rpcnet.unpin(p_ids uuid[], p_kept_min interval) RETURNS integer
 LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET lock_timeout = '500ms' AS $$
 DECLARE
@@ -41,7 +44,15 @@ BEGIN
     v_ended := ARRAY(
         SELECT id FROM rpcnet.records r WHERE id = ANY (p_ids) AND (state = 'responded'
             OR NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id) AND rpcnet.end_of(r) + kept_for <= clock_timestamp())
+        AND NOT EXISTS (SELECT FROM rpcnet.requests q
+            WHERE q.id = r.id AND q.cancelled_by IS NOT NULL AND r.ends_at + greatest(kept_for, p_kept_min) > clock_timestamp())
         FOR UPDATE SKIP LOCKED
+    );
+
+    -- A first step can have opened a request just before the lock, and a cancel can have ended one. Only a new statement sees that.
+    v_ended := ARRAY(
+        SELECT id FROM rpcnet.records r LEFT JOIN rpcnet.requests q USING (id) WHERE id = ANY (v_ended) AND (q.method IS NULL
+            OR state = 'responded' AND (cancelled_by IS NULL OR ends_at + greatest(kept_for, p_kept_min) <= clock_timestamp()))
     );
 
     -- A copy of many large arguments would exceed the timeout of its transaction each time. The others wait for the next call.
@@ -52,13 +63,9 @@ BEGIN
         ) sized WHERE bytes <= 4 << 20
     );
 
-    -- A first step can have opened a request just before the lock, and only a new statement sees that.
-    WITH unpinned AS (
-        UPDATE rpcnet.records r SET check_at = clock_timestamp(),
-            kept_for = CASE WHEN state = 'responded' THEN greatest(kept_for, p_kept_min) ELSE kept_for END
-        WHERE id = ANY (v_ended) AND (state = 'responded' OR NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id))
-        RETURNING id
-    ) SELECT array_agg(id) INTO v_ended FROM unpinned;
+    UPDATE rpcnet.records r SET check_at = clock_timestamp(),
+        kept_for = CASE WHEN state = 'responded' THEN greatest(kept_for, p_kept_min) ELSE kept_for END
+        WHERE id = ANY (v_ended);
 
     WITH ended AS (DELETE FROM rpcnet.requests WHERE id = ANY (v_ended) RETURNING id, arguments)
     INSERT INTO rpcnet.records

@@ -1,11 +1,14 @@
 //! The open requests of durable methods. The test plays their handlers, and moves their times with SQL.
 
+mod operator;
+
 use std::{fmt::Display, sync::Arc};
 
 use rpcnet::{
     Identity, Reason,
     layer::AuthorizeLayer,
     prelude::*,
+    requests::RequestsClient,
     workspace::{Demand, DurableHost, DurableStore, Lane},
 };
 use rpcnet_postgres::{
@@ -92,6 +95,7 @@ impl DurableHost for Host {
 
 struct Worker {
     client: OrdersClient,
+    requests: RequestsClient<Channel>,
     store: PostgresStore,
     runs: mpsc::UnboundedReceiver<Run>,
 }
@@ -118,9 +122,13 @@ impl Worker {
         let server = server.store(store.clone()).bind("127.0.0.1:0").await.unwrap();
         server.worker_settings().durable_host = Some(Arc::new(host));
 
-        let client = OrdersClient::connect(server.local_addr());
-        tokio::spawn(server.serve());
-        Self { client: client.await.unwrap().with(CallOptions::new().timeout(PATIENCE)), store, runs }
+        let channel = operator::serve(server);
+        Self {
+            client: OrdersClient::new(channel.clone()),
+            requests: RequestsClient::new(channel, "*"),
+            store,
+            runs,
+        }
     }
 
     async fn place(&mut self, id: Uuid) -> (Run, JoinHandle<CallResult>) {

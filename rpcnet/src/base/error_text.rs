@@ -44,7 +44,8 @@ static HIDES_ERROR_TEXTS: AtomicBool = AtomicBool::new(false);
 /// Keeps the texts of the errors of methods, streams and layers out of the log, the spans, the live page and the reports of this process.
 ///
 /// Call it at the start of each program if these texts can contain personal data. The log still names the method, the kind of the
-/// error and the worker where it began, and callers still get the error.
+/// error and the worker where it began, and callers still get the error. `rpcnet requests` then also omits the arguments of
+/// durable requests, and the values of their steps.
 ///
 /// ```
 /// rpcnet::hide_error_texts();
@@ -53,9 +54,14 @@ pub fn hide_error_texts() {
     HIDES_ERROR_TEXTS.store(true, Relaxed);
 }
 
+/// Returns whether the program has called [`hide_error_texts`].
+pub(crate) fn are_hidden() -> bool {
+    HIDES_ERROR_TEXTS.load(Relaxed)
+}
+
 /// Returns the text of an error that the program has created.
 pub(crate) fn of_program(error: impl fmt::Display) -> String {
-    if HIDES_ERROR_TEXTS.load(Relaxed) { HIDDEN.to_owned() } else { without_values(shorten(error)) }
+    if are_hidden() { HIDDEN.to_owned() } else { without_values(shorten(error)) }
 }
 
 /// Returns the text of an error of serde in a result.
@@ -79,6 +85,7 @@ impl Status {
             | Reason::MessageTooLarge
             | Reason::UnknownMethod
             | Reason::StoreUnavailable
+            | Reason::RequestCancelled
             | Reason::StepIncomplete => without_values(shorten(self.message())),
             _ => of_program(self.message()),
         }
@@ -86,7 +93,7 @@ impl Status {
 
     /// Returns the message of a failed stream, for which the program can use any reason.
     pub(crate) fn stream_error_text(&self) -> String {
-        if HIDES_ERROR_TEXTS.load(Relaxed) { HIDDEN.to_owned() } else { self.error_text() }
+        if are_hidden() { HIDDEN.to_owned() } else { self.error_text() }
     }
 }
 

@@ -323,6 +323,10 @@ pub enum Reason {
     /// Its other steps may have run. Retry with the same request id, never with a new one. With [`Code::FailedPrecondition`], a retry
     /// alone does not help: read the message.
     StepIncomplete,
+    /// An operator has [cancelled](crate::requests::RequestsClient::cancel) the request of a durable method.
+    ///
+    /// Some of its steps have run, and nothing was undone. Each retry with its request id gets this error.
+    RequestCancelled,
     /// A reason that this crate does not define, with its number on the wire. It comes from another crate, such as
     /// `rpcnet_cluster::reason::QUORUM_LOST`, or from a later version.
     Other(u8),
@@ -330,7 +334,7 @@ pub enum Reason {
 
 impl Reason {
     /// The numbers on the wire. They are part of the protocol: new ones can be added, but existing ones must not change.
-    const WIRE: [(Reason, u8); 25] = [
+    const WIRE: [(Reason, u8); 26] = [
         (Reason::Unspecified, 0),
         (Reason::ConnectFailed, 1),
         (Reason::ConnectionLost, 2),
@@ -356,6 +360,7 @@ impl Reason {
         (Reason::StoreUnavailable, 26),
         (Reason::QuotaExceeded, 28),
         (Reason::StepIncomplete, 29),
+        (Reason::RequestCancelled, 30),
     ];
 
     pub(crate) fn to_wire(self) -> u8 {
@@ -377,7 +382,7 @@ impl Reason {
                 Code::Unavailable
             }
             Reason::StepIncomplete => Code::Unavailable,
-            Reason::DedupWindowExceeded => Code::FailedPrecondition,
+            Reason::DedupWindowExceeded | Reason::RequestCancelled => Code::FailedPrecondition,
             Reason::UnknownMethod | Reason::IncompatibleMethod => Code::Unimplemented,
             Reason::StreamAborted => Code::Cancelled,
             Reason::UndecodableArguments | Reason::Unencodable | Reason::RequestIdReused => {

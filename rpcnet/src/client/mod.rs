@@ -11,6 +11,7 @@ mod connection;
 mod in_flight;
 pub(crate) mod invoker;
 pub(crate) mod probe;
+pub(crate) mod requests;
 pub(crate) mod resume;
 pub(crate) mod stub;
 #[cfg(test)]

@@ -512,6 +512,11 @@ impl ServerBuilder {
         let mut router = self.router?;
         let mut settings = self.settings;
 
+        let durable_method = router.durable_routes().next().map(|route| route.name.clone());
+        if let Some(method) = durable_method {
+            check_store(settings.store.as_deref(), &method)?;
+            settings.operator_methods.add_to(&mut router)?;
+        }
         for (methods, rule) in self.access_rules {
             add_access_rule(&mut router, methods, rule)?;
         }
@@ -520,9 +525,6 @@ impl ServerBuilder {
         }
         for methods in &self.without_automatic_limit {
             settings.method_limits.turn_automatic_limit_off(&router, methods)?;
-        }
-        if let Some(route) = router.durable_routes().next() {
-            check_store(settings.store.as_deref(), &route.name)?;
         }
         Ok((router, settings, self.transport))
     }

@@ -102,6 +102,7 @@ impl Server {
     pub fn service(&mut self, service: impl Service) -> Result<(), BindError> {
         if let Some(method) = service.descriptor().methods.iter().find(|method| method.durable) {
             check_store(self.settings.store.as_deref(), method.path)?;
+            self.serve_requests()?;
         }
         Ok(self.router.add_service(service)?)
     }
@@ -177,6 +178,13 @@ impl Server {
         service: impl Service,
     ) -> Result<(), BindError> {
         Ok(self.router.add_built_in(name, name_in_layers, service)?)
+    }
+
+    /// Adds the methods of [`RequestsClient`](crate::requests::RequestsClient), which a server with a durable method has anyway. For
+    /// `rpcnet-cluster`: its workers still list the requests of a method that was removed.
+    #[doc(hidden)]
+    pub fn serve_requests(&mut self) -> Result<(), BindError> {
+        Ok(self.settings.operator_methods.add_to(&mut self.router)?)
     }
 
     /// Creates the table for the requests of durable methods, if the server has any. For `rpcnet-app`, which adds its services after

@@ -9,7 +9,10 @@ use super::{
     admission::Admission,
     call::gateways::TrustedGateways,
     defaults,
-    keyed::node::{DurableHost, ServerNode},
+    keyed::{
+        durable::OperatorMethods,
+        node::{DurableHost, ServerNode},
+    },
     routing::method_limits::MethodLimits,
 };
 use crate::{
@@ -26,6 +29,7 @@ pub(crate) struct ServerSettings {
     /// Keeps the records of keyed calls. If it is `None`, they are kept in memory.
     pub(crate) store: Option<Arc<dyn RecordStore>>,
     pub(crate) keyed_gauge: KeyedCallMonitor,
+    pub(crate) operator_methods: OperatorMethods,
     pub(crate) gateways: TrustedGateways,
     pub(crate) node: Option<Arc<dyn ServerNode>>,
     pub(crate) durable_host: Option<Arc<dyn DurableHost>>,
@@ -55,6 +59,7 @@ impl Default for ServerSettings {
             cache: CacheLimits::default(),
             store: None,
             keyed_gauge: KeyedCallMonitor::default(),
+            operator_methods: OperatorMethods::default(),
             gateways: TrustedGateways::default(),
             node: None,
             durable_host: None,

@@ -173,6 +173,15 @@ async fn a_step_that_only_reads_opens_the_order() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_step_is_not_repeated_after_its_method_has_got_an_optional_argument() {
+    continue_unanswered_step(None).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_step_is_sent_with_its_first_arguments_although_the_new_one_has_a_value() {
+    continue_unanswered_step(Some("gift")).await;
+}
+
+async fn continue_unanswered_step(note: Option<&'static str>) {
     #[rpc_trait(name = "Bank")]
     trait OldBank {
         #[rpc(on_unknown = "rerun")]
@@ -205,7 +214,7 @@ async fn an_unanswered_step_is_not_repeated_after_its_method_has_got_an_optional
     let client = shop.client.clone();
     shop.deploy(move |ctx, _, cents| {
         let bank = BankClient::new(client.clone());
-        async move { Ok(ctx.run_step("pay", |id| bank.pay(id, cents, None)).await?) }
+        async move { Ok(ctx.run_step("pay", |id| bank.pay(id, cents, note.map(String::from))).await?) }
     })
     .await;
 

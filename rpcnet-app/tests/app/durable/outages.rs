@@ -274,3 +274,30 @@ async fn a_worker_that_has_lost_its_claim_starts_no_step() {
 
     assert_eq!((*mails.lock(), shop.store.open_requests()), (1, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_caller_gets_no_final_error_that_the_store_has_not_recorded() {
+    let mut shop = Shop::start().await;
+    let (store, services) = (shop.store.clone(), shop.services.clone());
+    shop.deploy(move |ctx, tiers, cents| {
+        let (store, is_first) = (store.clone(), services.0.lock().runs.len() == 1);
+        async move {
+            let check = |_| async move { if is_first { Err(ShopError::Declined) } else { Ok(()) } };
+            if let Err(StepError::Failed(declined)) = ctx.run_step("check", check).await {
+                store.stop();
+                return Err(ctx.final_error(declined));
+            }
+            plain_order(ctx, tiers, cents).await
+        }
+    })
+    .await;
+
+    let patient = CheckoutClient::new(shop.client.clone()).with(CallOptions::new().timeout(MINUTE));
+    assert_eq!(patient.place(ID, 5).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+
+    // The provider accepts the card in the next run, so "declined" would have been wrong.
+    shop.kill();
+    shop.store.start();
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{claim::Claim, durable_store::DurableRequest};
+use super::{claim::Claim, open_request::DurableRequest};
 use crate::idempotency::values::{RecordId, StoreFuture, StoredResponse};
 
 /// Stores the journals from which reruns replay their [steps](crate::Context::run_step).

@@ -46,7 +46,7 @@ impl HeldClaim {
 
             match &renewed {
                 Err(StoreError::Fenced) => {
-                    return tracing::error!(id = %self.id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
+                    return tracing::error!(id = %self.id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again, unless an operator has cancelled it");
                 }
                 Err(error) if let Some(suppressed) = warning_due("failed renewal", "") => {
                     tracing::warn!(id = %self.id, %error, suppressed, "cannot renew the claim of a running keyed call");

@@ -14,14 +14,14 @@ use super::{
     held_claim::{HeldClaim, is_temporary},
     records::{Records, now},
     running_request::RunningRequest,
-    statuses,
+    statuses::{self, LostClaim},
 };
 use crate::{
     base::{Executed, Reason, ResponseKind, Status, log_limit::warning_due, task},
     call::{Context, Response},
     idempotency::{
         interface::{Claim, ClaimedRecord, RecordStore},
-        values::{RecordId, RequestOutcome, StoredResponse},
+        values::{RecordId, RequestOutcome, StoreError, StoredResponse},
     },
 };
 
@@ -214,20 +214,48 @@ impl ExecutionLease {
     /// If the store keeps failing, the caller still gets its response. Unless a later attempt succeeds, a repeat then gets
     /// `OutcomeUnknown`, or runs again if the method has `on_unknown = "rerun"`.
     pub(crate) async fn finish(mut self, result: Result<StoredResponse, &Status>) {
-        if let Some(claim) = self.held_claim() {
-            let outcome = self.outcome_for(&result);
-            let recorded = claim.record_outcome(&outcome, claim.store.finish_timeout()).await;
-            let renewal = self.store_lease.as_mut().and_then(|store_lease| store_lease.renewal.take());
-
-            match (recorded, renewal) {
-                (Ok(()), _) => {}
-                (Err(error), Some(renewal)) if is_temporary(&error) => {
-                    task::spawn(claim.record_late(outcome, renewal).in_current_span());
-                }
-                (Err(error), _) => claim.log_unrecorded(&error),
-            }
+        if let (Err(error), Some(claim)) = (self.record_in_store(&result).await, self.held_claim())
+            && !self.is_recorded_late(&error)
+        {
+            claim.log_unrecorded(&error);
         }
         self.complete(now(), result);
+    }
+
+    /// Like [`finish`](Self::finish), for a run of an open durable request. Returns the error that replaces a result which is not
+    /// recorded: the next run could end with another one, and an operator could cancel the request.
+    pub(crate) async fn finish_open(mut self, result: Result<StoredResponse, &Status>) -> Result<(), Status> {
+        let replacement = match self.record_in_store(&result).await {
+            Err(StoreError::Fenced) => statuses::continued_by_workers().caused_by(LostClaim),
+            Err(_) if result.is_ok() => statuses::continued_by_workers(),
+            _ => {
+                self.complete(now(), result);
+                return Ok(());
+            }
+        };
+
+        self.complete(now(), Err(&replacement));
+        Err(replacement)
+    }
+
+    async fn record_in_store(&mut self, result: &Result<StoredResponse, &Status>) -> Result<(), StoreError> {
+        let Some(claim) = self.held_claim() else { return Ok(()) };
+        let outcome = self.outcome_for(result);
+
+        let recorded = claim.record_outcome(&outcome, claim.store.finish_timeout()).await;
+        let renewal = self.store_lease.as_mut().and_then(|store_lease| store_lease.renewal.take());
+
+        if let (Err(error), Some(renewal)) = (&recorded, renewal)
+            && is_temporary(error)
+        {
+            task::spawn(claim.record_late(outcome, renewal).in_current_span());
+        }
+        recorded
+    }
+
+    /// Returns whether a task still offers the outcome to the store after this error. It does so while it renews the claim.
+    fn is_recorded_late(&self, error: &StoreError) -> bool {
+        is_temporary(error) && self.records.is_shared()
     }
 
     /// Records the outcome as unknown, if a runtime is available. Otherwise the store finds out when the claim expires

@@ -7,6 +7,7 @@ mod held_claim;
 mod lease;
 mod monitor;
 mod open_request;
+mod open_summaries;
 mod pending_claim;
 mod records;
 mod room_forecast;
@@ -25,7 +26,7 @@ pub(crate) use self::{
     pending_claim::Claimant,
     records::{Records, now},
     running_request::{AttachedCall, RunningRequest},
-    statuses::StillOpen,
+    statuses::{LostClaim, StillOpen},
     unfinished::Unfinished,
 };
 pub use self::{monitor::KeyedCallMonitor, records::announce_cluster_worker, store_health::StoreHealth};

@@ -9,7 +9,7 @@ use super::{
     records::{Records, now},
     store_health::StoreHealth,
 };
-use crate::idempotency::values::KeyedCallStats;
+use crate::idempotency::{interface::OpenSummary, values::KeyedCallStats};
 
 /// A handle that reads how many keyed calls a server has recorded. See
 /// [`Server::keyed_gauge`](crate::Server::keyed_gauge).
@@ -35,7 +35,8 @@ impl KeyedCallMonitor {
         self.0.get().and_then(Weak::upgrade).is_some_and(|records| !records.is_shared())
     }
 
-    /// Returns the number of runs that have ended without a result after a [step](crate::Context::run_step) with an effect.
+    /// Returns the number of runs that have ended without a result after a [step](crate::Context::run_step) with an effect, and
+    /// whose callers must retry them. Open durable requests do not count.
     pub fn unfinished_runs(&self) -> u64 {
         self.0.get().and_then(Weak::upgrade).map_or(0, |records| records.unfinished.runs())
     }
@@ -47,6 +48,17 @@ impl KeyedCallMonitor {
             .get()
             .and_then(Weak::upgrade)
             .map(|records| records.unfinished.by_method(now()))
+            .unwrap_or_default()
+    }
+
+    /// Returns the open requests of the server's cluster in its store, as it has last counted them. Each durable method of the server has
+    /// an entry. For `rpcnet-cluster` and `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn open_requests(&self) -> Vec<OpenSummary> {
+        self.0
+            .get()
+            .and_then(Weak::upgrade)
+            .map(|records| records.open_summaries.get(now()))
             .unwrap_or_default()
     }
 

@@ -149,7 +149,9 @@ impl PendingClaim {
                         claim.defers_takeover = false;
                     }
                 }
-                Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
+                Ok(ClaimResult::Run { fence, is_rerun }) => {
+                    return leave_open_request(lease.granted(fence, is_rerun), claimant).await;
+                }
                 // The request has started here, and has not ended, so also a moved request or a step runs again.
                 Ok(ClaimResult::OutcomeUnknown) if may_rerun && !claim.rerun_on_unknown => {
                     claim.rerun_on_unknown = true;
@@ -174,6 +176,26 @@ impl PendingClaim {
             }
         }
     }
+}
+
+/// Releases the claim of a caller if another worker has opened its request just before the takeover.
+async fn leave_open_request(
+    lease: ExecutionLease,
+    claimant: Option<Claimant>,
+) -> Result<ExecutionLease, SharedResult> {
+    let (Some(Claimant::Caller), true, Some(requests)) =
+        (claimant, lease.is_rerun, lease.records.durable_store())
+    else {
+        return Ok(lease);
+    };
+
+    let status = match requests.find_open(lease.record).await {
+        Ok(None) => return Ok(lease),
+        Ok(Some(open)) => StillOpen { fingerprints: open.fingerprints, run_in: open.run_in }.into_status(),
+        Err(error) => lease.records.handle_store_error(&error, Executed::Unknown),
+    };
+    Box::pin(lease.finish(Err(&status))).await;
+    Err(Err(status))
 }
 
 /// Returns `Some` if the claim of a durable request must end after `result`, because another run will finish the request.

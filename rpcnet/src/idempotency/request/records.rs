@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::{
     call::{AttachedResult, KeyedCall},
+    open_summaries::OpenSummaries,
     room_forecast::{RoomForecast, Shortage},
     statuses,
     store_health::HealthTracker,
@@ -58,6 +59,7 @@ pub(crate) struct Records {
     pub(crate) store: Option<Arc<dyn RecordStore>>,
     pub(super) store_health: HealthTracker,
     pub(crate) unfinished: UnfinishedRequests,
+    pub(crate) open_summaries: OpenSummaries,
     /// Notified when a repeated call stops waiting for a running request.
     pub(super) attached_call_ended: Arc<Notify>,
     /// The key for the records in memory.
@@ -98,6 +100,7 @@ impl Records {
             store,
             store_health: HealthTracker::default(),
             unfinished: UnfinishedRequests::default(),
+            open_summaries: OpenSummaries::default(),
             attached_call_ended,
             secret: HashSecret::random(),
             limits,

@@ -158,6 +158,23 @@ impl StillOpen {
     }
 }
 
+/// The cause of the status with which a run of an open request ends if it was cancelled or taken over. Its caller gets that result.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("the run has lost its claim")]
+pub(crate) struct LostClaim;
+
+impl LostClaim {
+    pub(crate) fn is_cause_of(status: &Status) -> bool {
+        status.cause().is_some_and(|cause| cause.is::<Self>())
+    }
+}
+
+pub(crate) fn request_cancelled() -> Status {
+    let message =
+        "an operator has cancelled this request; some of its steps have run, and it does not run again";
+    Status::new(Reason::RequestCancelled, Executed::Yes, message)
+}
+
 pub(crate) fn continued_by_workers() -> Status {
     let message = "the workers continue this request, and it has no result yet; retry later with the same request id to get it";
     Status::new(Reason::StepIncomplete, Executed::Unknown, message)

@@ -48,7 +48,7 @@ impl UnfinishedRequests {
     pub(crate) fn add(&self, now: Instant, record: RecordId, method: &MethodName, left: Unfinished) -> bool {
         let mut state = self.0.lock();
         state.sweep(now);
-        state.runs += 1;
+        state.runs += u64::from(left.needs_caller);
 
         let previous = state.listed.remove(&record);
         if state.listed.len() < LISTED_MAX {

@@ -94,8 +94,7 @@ impl Context {
             let retries = calls.has_call && is_worth_a_retry(&cause) && !self.is_draining();
             let Some(pause) = pauses.next().filter(|_| retries) else {
                 let text = calls.error.filter(|_| calls.was_rejected).unwrap_or_else(|| cause.error_text());
-                let has_gap = step.run().journal.header.gap_since.is_some();
-                step.run().fail(step.index, statuses::step_incomplete(name, &cause, has_gap), Some(text));
+                step.fail_with_call(&cause, text);
                 return Err(cause
                     .with_executed(Executed::Unknown)
                     .with_context(format_args!("step {name:?}"))

@@ -50,11 +50,34 @@ pub(super) fn call_id(request_id: Uuid, request: &Request) -> Option<CallId> {
 
 /// Returns the arguments of a keyed call, unless they are too large.
 pub(super) fn message_of(request: &Request) -> Option<Message> {
-    let is_recorded = request.request_id.is_some() && request.payload.len() <= MESSAGE_BYTES_MAX;
-    is_recorded.then(|| Message {
-        fingerprint: request.fingerprint,
-        bytes: original_message(&request.payload).into_owned().into(),
-    })
+    if request.request_id.is_none() || request.payload.len() > MESSAGE_BYTES_MAX {
+        return None;
+    }
+
+    let bytes = Bytes::from(original_message(&request.payload).into_owned());
+    let json = match (Codec::of_message(&bytes), request.layout) {
+        (Codec::Bincode, Some(method)) => equal_json(&method.arguments, &bytes),
+        _ => None,
+    };
+    Some(Message { fingerprint: request.fingerprint, bytes, json })
+}
+
+/// Returns the recorded arguments in a form that the version of the method in `request` can send.
+pub(super) fn payload_for(request: &Request, message: &Message) -> Option<Bytes> {
+    if message.fingerprint == request.fingerprint {
+        return Some(message.bytes.clone());
+    }
+
+    let json = match Codec::of_message(&message.bytes) {
+        Codec::Json => message.bytes.clone(),
+        Codec::Named => named_to_json(&message.bytes).ok()?,
+        Codec::Bincode => message.json.clone()?,
+    };
+    let method = request.layout?;
+
+    // An argument that was renamed without an alias would silently get its default.
+    method.check_renamed_arguments(&json, message.fingerprint).ok()?;
+    to_json(&method.arguments, &json).is_some().then_some(json)
 }
 
 /// Returns `None` for a stream, and for a result that is too large or has no equal form in JSON.
@@ -72,16 +95,15 @@ pub(super) fn response_as_json(method: Option<&MethodLayout>, response: &Respons
     match Codec::of_message(&response.payload) {
         Codec::Json => Some(response.payload.clone()),
         Codec::Named => named_to_json(&response.payload).ok(),
-        Codec::Bincode => {
-            let layout = layout_of(method?, response);
-            let value_of = |message: &Bytes| {
-                layout.canonical_message(message).map_or_else(|| message.clone(), Bytes::from)
-            };
-
-            // A type can redact its value in JSON only.
-            to_json(layout, response).filter(|json| value_of(json) == value_of(&response.payload))
-        }
+        Codec::Bincode => equal_json(layout_of(method?, response), &response.payload),
     }
+}
+
+/// Returns `None` if the message has no equal form in JSON. A type can redact its value in JSON only.
+fn equal_json(layout: &Layout, message: &Bytes) -> Option<Bytes> {
+    let value_of =
+        |message: &Bytes| layout.canonical_message(message).map_or_else(|| message.clone(), Bytes::from);
+    to_json(layout, message).filter(|json| value_of(json) == value_of(message))
 }
 
 /// Returns a hash that is equal for errors with equal values, also if a map has its entries in another order.
@@ -98,12 +120,13 @@ pub(super) fn hash_of_error(method: Option<&MethodLayout>, json: &[u8]) -> Uuid 
 /// Returns `None` if this version of the method cannot read the response.
 pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) -> Option<Response> {
     let response = StoredResponse::from_bytes(recorded)?.to_response();
-    let is_readable = method.is_none_or(|method| to_json(layout_of(method, &response), &response).is_some());
+    let is_readable =
+        method.is_none_or(|method| to_json(layout_of(method, &response), &response.payload).is_some());
     is_readable.then_some(response)
 }
 
-fn to_json(layout: &Layout, response: &Response) -> Option<Bytes> {
-    Some(catch_unwind(AssertUnwindSafe(|| layout.write_as_json(&response.payload))).ok()?.ok()?.freeze())
+fn to_json(layout: &Layout, message: &Bytes) -> Option<Bytes> {
+    Some(catch_unwind(AssertUnwindSafe(|| layout.write_as_json(message))).ok()?.ok()?.freeze())
 }
 
 fn layout_of<'a>(method: &'a MethodLayout, response: &Response) -> &'a Layout {

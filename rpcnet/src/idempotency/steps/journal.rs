@@ -57,6 +57,9 @@ pub(super) struct Step {
     first_run: u64,
     is_distinct: bool,
     pub(super) calls: Vec<Call>,
+    /// The id that an operator has given to the step, instead of the one that follows from its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) new_id: Option<Uuid>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -99,6 +102,9 @@ pub(super) struct Message {
     /// The version of the method that has encoded it.
     pub(super) fingerprint: u32,
     pub(super) bytes: Bytes,
+    /// The same arguments for another version, if `bytes` has no names. Release 0.2.4 omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) json: Option<Bytes>,
 }
 
 /// The place of a call in its journal. It is valid for one run.
@@ -192,6 +198,7 @@ impl Journal {
                 first_run: 0,
                 is_distinct: true,
                 calls: Vec::new(),
+                new_id: None,
             });
             self.changed.insert(position);
             position
@@ -212,6 +219,25 @@ impl Journal {
     /// Puts a step into the next entry, also if it has not changed.
     pub(super) fn rewrite_step(&mut self, step: usize) {
         self.changed.insert(step);
+    }
+
+    /// Lets the unanswered keyed call of a step run, because an operator has found that it has not taken effect. Returns false if there
+    /// is no such call.
+    pub(super) fn allow_step(&mut self, now: UnixTime, name: &str, new_id: Option<Uuid>) -> bool {
+        let Some(&index) = self.by_name.get(name) else { return false };
+        let Some(call) = self.steps[index].calls.iter().position(Call::is_unanswered_keyed) else {
+            return false;
+        };
+
+        let step = self.step_mut(index);
+        if new_id.is_some() {
+            step.new_id = new_id;
+            step.calls.remove(call);
+        } else {
+            // As after a rejection by its method, the records of its server need to cover only later attempts.
+            step.calls[call].rejected_at = Some(now);
+        }
+        true
     }
 
     fn step_mut(&mut self, step: usize) -> &mut Step {
@@ -313,6 +339,10 @@ impl Step {
 }
 
 impl Call {
+    pub(super) fn is_unanswered_keyed(&self) -> bool {
+        self.id.kind == CallKind::Keyed && self.sent_at.is_some() && self.response.is_none()
+    }
+
     fn is_recorded(&self) -> bool {
         self.sent_at.is_some() || self.response.is_some()
     }

@@ -9,8 +9,9 @@
 //! | `open_step`, `made_calls`, `step_value` | one running step, which sends its calls and stores its value |
 //! | `state`, `request`, `report` | the state of a run, its start and its end, and its lines in the log |
 //! | `durable_run`, `schedule` | a run of a durable request, and the time of its next one |
+//! | `inspection` | shows the steps to an operator, and allows a refused one |
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
-//! | `run`, `replay` | the decisions of one run, without I/O |
+//! | `run`, `replay`, `failure` | the decisions of one run, without I/O |
 //! | `journal`, `encoding`, `clock` | the content and the format of a journal |
 //! | `local`, `log` | the substitutes in a store without journals. Release 0.2.3 reads only the log |
 
@@ -18,6 +19,8 @@ mod clock;
 mod context;
 mod durable_run;
 mod encoding;
+mod failure;
+pub(crate) mod inspection;
 mod journal;
 mod local;
 pub(super) mod log;

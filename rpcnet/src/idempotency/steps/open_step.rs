@@ -49,8 +49,11 @@ impl OpenStep {
             ));
         };
 
-        let index = request.steps.run.lock().start_step(name, request.has_committed())?;
-        let id = request.steps.key().step_id(name);
+        let mut run = request.steps.run.lock();
+        let index = run.start_step(name, request.has_committed())?;
+        let id = run.journal.steps()[index].new_id.unwrap_or_else(|| request.steps.key().step_id(name));
+        drop(run);
+
         Ok(Arc::new(Self {
             context: context.clone(),
             kind,
@@ -278,8 +281,9 @@ impl OpenStep {
     }
 
     async fn start_effect(&self, index: CallIndex, id: CallId, request: &mut Request) -> Result<(), Status> {
-        let first_sent_at =
-            self.run().start_effect(UnixTime::now(), self.index, index, encoding::message_of(request));
+        // The conversion can run code of the user, which must not hold the lock.
+        let message = encoding::message_of(request);
+        let first_sent_at = self.run().start_effect(UnixTime::now(), self.index, index, message);
         let is_first = !std::mem::replace(&mut self.calls.lock().has_effect, true);
 
         if id.kind == CallKind::Keyed {
@@ -301,16 +305,13 @@ impl OpenStep {
         first_sent_at: Option<UnixTime>,
         request: &mut Request,
     ) {
-        let run = self.run();
         request.request_id = Some(self.id);
 
-        let call = run.journal.call(index);
-        if let Some(message) = call
-            .message
-            .as_ref()
-            .filter(|message| call.id != id && message.fingerprint == request.fingerprint)
+        let call = self.run().journal.call(index).clone();
+        if call.id != id
+            && let Some(payload) = call.message.and_then(|message| encoding::payload_for(request, &message))
         {
-            request.payload = message.bytes.clone();
+            request.payload = payload;
         }
 
         let times =

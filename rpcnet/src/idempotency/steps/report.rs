@@ -1,14 +1,17 @@
 //! The log lines of a request with steps, and the description of its failure for an operator.
 
 use super::{
+    failure::Remedy,
     journal::Step,
     state::{RequestWithSteps, Steps},
+    statuses,
     storage::Storage,
 };
 use crate::{
     base::{Code, Reason, Status, log_limit::warning_due},
     call::Request,
     idempotency::{
+        interface::Stop,
         request::{Unfinished, now},
         values::share_owner,
     },
@@ -17,6 +20,9 @@ use crate::{
 
 /// The maximum length of a step's error in the log.
 pub(super) const ERROR_BYTES_MAX: usize = 512;
+
+/// The part of it for the error of a step that the handler has tolerated. The handler's own error follows, and matters more.
+const TOLERATED_ERROR_BYTES_MAX: usize = 128;
 
 /// Logs an event with the fields that identify the request.
 macro_rules! log {
@@ -94,25 +100,35 @@ impl Steps {
 }
 
 impl RequestWithSteps {
-    /// Returns the step at which a run has stopped, and the cause for the log.
-    pub(super) fn describe_failure(&self, status: Option<&Status>) -> (Option<String>, Option<String>) {
-        let run = self.steps.run.lock();
-        let step = run.cause().map(|cause| run.name_of(cause.step).to_owned());
+    /// Returns the step at which a run has stopped, and the cause for the log and for operators.
+    pub(super) fn describe_failure(&self, status: Option<&Status>) -> Stop {
+        let (run, is_durable) = (self.steps.run.lock(), self.steps.durable.is_some());
 
         let error = match (run.cause(), status) {
             // A panic drops its step, which then looks like the cause.
-            (_, Some(status)) if status.reason() == Reason::Panicked && !run.needs_operator => {
+            (_, Some(status)) if status.reason() == Reason::Panicked && run.remedy() != Remedy::Hold => {
                 Some(status.error_text())
             }
             // The handler can have tolerated the error of its step, and failed for another reason.
-            (Some(cause), Some(status)) if self.steps.durable.is_some() && run.has_no_failure() => {
-                let step_error = truncate_text(&cause.text, ERROR_BYTES_MAX / 4);
+            (Some(cause), Some(status)) if is_durable && run.has_no_failure() => {
+                let step_error = truncate_text(&cause.text, TOLERATED_ERROR_BYTES_MAX);
                 Some(format!("the step has returned \"{step_error}\", and {}", status.error_text()))
             }
             (Some(cause), _) => Some(cause.text.clone()),
             (None, status) => status.map(Status::error_text),
         };
-        (step, error.map(|text| truncate_text(&text, ERROR_BYTES_MAX).to_owned()))
+        let error =
+            error.as_deref().map(|text| if is_durable { statuses::without_advice(text) } else { text });
+
+        Stop {
+            step: run.cause().map(|cause| run.name_of(cause.step).to_owned()),
+            error: error.map(|text| truncate_text(text, ERROR_BYTES_MAX).to_owned()),
+            is_refused: run.remedy() == Remedy::Permission,
+        }
+    }
+
+    pub(super) fn report_lost_claim(&self) {
+        log!(info, self.steps, "a run has stopped, because its request was cancelled or taken over");
     }
 
     pub(super) fn report_finished(&self, storage: &Storage<'_>) {
@@ -139,8 +155,8 @@ impl RequestWithSteps {
     }
 
     /// Logs each request with an effect at least once. `status` is `None` if the caller gets the error of the handler.
-    pub(super) fn report_unfinished(&self, status: Option<&Status>, is_open: bool) {
-        let (step, error) = self.describe_failure(status);
+    pub(super) fn report_unfinished(&self, status: Option<&Status>, is_open: bool, remedy: Remedy) {
+        let Stop { step, error, .. } = self.describe_failure(status);
         let (steps, run) = (&self.steps, self.steps.run.lock());
         let has_effect =
             run.journal.steps().iter().any(Step::may_have_effect) || run.journal.header.gap_since.is_some();
@@ -156,7 +172,7 @@ impl RequestWithSteps {
                     Unfinished { is_stuck, needs_caller: !is_open },
                 )
             });
-        let is_held = is_open && run.needs_operator;
+        let is_held = is_open && remedy == Remedy::Hold;
         if !is_new && !is_held && warning_due("unfinished request", &steps.method_name).is_none() {
             return;
         }

@@ -6,12 +6,13 @@ use tokio::sync::futures::Notified;
 
 use super::{
     encoding,
+    failure::Remedy,
     report::ERROR_BYTES_MAX,
     run::Run,
     schedule,
     state::{RequestWithSteps, Steps},
     statuses,
-    storage::Storage,
+    storage::{Storage, Writes},
 };
 use crate::{
     base::{Executed, Reason, ResponseKind, Status},
@@ -19,6 +20,15 @@ use crate::{
     idempotency::{interface::ClaimedRecord, values::RequestOutcome},
     wire::truncate_text,
 };
+
+/// The state in which a run leaves its request.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RunEnd {
+    /// Whether its result must not be recorded.
+    pub(crate) stays_unfinished: bool,
+    /// Whether it is an open durable request, whose result counts only if it is recorded.
+    pub(crate) is_open: bool,
+}
 
 impl Steps {
     /// Reads the journal, before the handler of a rerun starts.
@@ -35,42 +45,24 @@ impl Steps {
             .is_some_and(|run| run.request.is_rerun || run.steps.run.lock().reached_steps().len() > 0)
     }
 
-    /// Replaces the result of the handler with that of the call. Returns true if the result must not be recorded.
-    pub(crate) async fn end_run(context: &Context, result: &mut Result<Response, Status>) -> bool {
-        let Some(request) = RequestWithSteps::of_handler(context) else { return false };
-        let (steps, Ok(storage)) = (&request.steps, request.storage()) else { return false };
+    /// Replaces the result of the handler with that of the call.
+    pub(crate) async fn end_run(context: &Context, result: &mut Result<Response, Status>) -> RunEnd {
+        let Some(request) = RequestWithSteps::of_handler(context) else { return RunEnd::default() };
+        let Ok(storage) = request.storage() else { return RunEnd::default() };
 
-        let writes = &mut *steps.writes.lock().await;
-        if !writes.has_begun && steps.run.lock().reached_steps().len() == 0 {
-            // An open request has a journal, so the run could not read it.
-            if let (true, Err(status)) = (writes.is_open, result) {
-                request.leave_to_workers(&storage, status).await;
-            }
-            return false;
-        }
+        let writes = &mut *request.steps.writes.lock().await;
+        let has_steps = writes.has_begun || request.steps.run.lock().reached_steps().len() > 0;
+        let stays_unfinished = has_steps && !request.end_steps(context, &storage, writes, result).await;
 
-        let verdict =
-            result.as_ref().map_err(Status::clone).and_then(|response| request.is_final(context, response));
-        let is_finished = matches!(verdict, Ok(true));
-        if let Err(status) = verdict {
-            *result = Err(status);
-        }
-
-        if is_finished {
-            request.report_finished(&storage);
-        } else {
-            steps.run.lock().interrupt();
-            request.report_unfinished(result.as_ref().err(), writes.is_open);
-        }
-        storage.close(writes, is_finished).await;
-
+        // Also without steps: an open request has a journal, so the run could not read it.
         if writes.is_open
+            && !writes.has_lost_claim
             && !request.has_committed()
             && let Err(status) = result
         {
             request.leave_to_workers(&storage, status).await;
         }
-        !is_finished
+        RunEnd { stays_unfinished, is_open: writes.is_open }
     }
 
     /// Returns an error if an error of the handler would end the request before an effect of an earlier run.
@@ -113,9 +105,11 @@ impl RequestWithSteps {
 
     /// Stores the journal. After an error, the run has failed at `step`.
     pub(super) async fn save(&self, step: usize) -> Result<(), Status> {
-        let saved = self.storage()?.save(&mut *self.steps.writes.lock().await).await;
-        saved.map_err(|cause| {
-            let cause = self.steps.handle_storage_error(cause);
+        let storage = self.storage()?;
+        let writes = &mut *self.steps.writes.lock().await;
+
+        storage.save(writes).await.map_err(|cause| {
+            let cause = if writes.has_lost_claim { cause } else { self.steps.handle_storage_error(cause) };
             self.steps.run.lock().fail(step, statuses::request_incomplete(cause.message()), None)
         })
     }
@@ -123,6 +117,35 @@ impl RequestWithSteps {
     pub(super) fn has_committed(&self) -> bool {
         let commit = self.request.store_record.as_ref().and_then(ClaimedRecord::reported_outcome);
         matches!(commit, Some(RequestOutcome::Responded(_)))
+    }
+
+    /// Judges the result of the handler, logs it, and makes the last write. Returns whether the request is finished.
+    async fn end_steps(
+        &self,
+        context: &Context,
+        storage: &Storage<'_>,
+        writes: &mut Writes,
+        result: &mut Result<Response, Status>,
+    ) -> bool {
+        let verdict =
+            result.as_ref().map_err(Status::clone).and_then(|response| self.is_final(context, response));
+        let is_finished = matches!(verdict, Ok(true));
+        if let Err(status) = verdict {
+            *result = Err(status);
+        }
+
+        if is_finished {
+            self.report_finished(storage);
+        } else if writes.has_lost_claim {
+            self.report_lost_claim();
+        } else {
+            self.steps.run.lock().interrupt();
+            let remedy = self.steps.run.lock().remedy();
+            self.report_unfinished(result.as_ref().err(), writes.is_open, remedy);
+        }
+
+        storage.close(writes, is_finished).await;
+        is_finished
     }
 
     /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
@@ -198,10 +221,10 @@ impl RequestWithSteps {
 
     /// Sets the next run of an open durable request, and adds that to the status for its caller.
     async fn leave_to_workers(&self, storage: &Storage<'_>, status: &mut Status) {
-        let (step, error) = self.describe_failure(Some(status));
+        let stop = self.describe_failure(Some(status));
         let history = storage.durable.and_then(|run| run.history).unwrap_or_default();
-        let mut next = schedule::after_failure(self.request.record, history, step, error.unwrap_or_default());
-        if self.steps.run.lock().needs_operator {
+        let mut next = schedule::after_failure(self.request.record, history, stop);
+        if self.steps.run.lock().remedy() == Remedy::Hold {
             next.run_in = None;
         }
 
@@ -225,8 +248,8 @@ impl Drop for RequestWithSteps {
             let is_open = writes.is_open;
 
             // An aborted run cannot hold its request.
-            self.steps.run.get_mut().needs_operator = false;
-            self.report_unfinished(Some(&statuses::request_incomplete("the run was aborted")), is_open);
+            let status = statuses::request_incomplete("the run was aborted");
+            self.report_unfinished(Some(&status), is_open, Remedy::NextRun);
         }
     }
 }

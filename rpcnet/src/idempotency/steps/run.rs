@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::{
     clock::UnixTime,
     encoding::{RESULTS_BYTES_MAX, SMALL_RESULT_BYTES_MAX, VALUES_BYTES_MAX},
+    failure::{Failure, Remedy, StepCause},
     journal::{Call, CallId, CallIndex, CallKind, Journal, Message},
     replay::Replay,
     statuses,
@@ -45,25 +46,16 @@ pub(super) struct Run {
     result_bytes: usize,
     /// The part of `result_bytes` that the values of futures have.
     value_bytes: usize,
-    /// The first step without a response, and the error for the outer caller.
-    failure: Option<(StepCause, Status)>,
+    /// That of the first step without a response.
+    failure: Option<Failure>,
     /// Whether each failure is an error that the function of a step has returned with all its responses. The handler can then end the
     /// request with a final error.
     has_only_answered_failures: bool,
     /// The hashes of the errors that the handler has marked as final. With a flag, `option.ok_or(ctx.final_error(..))` would also
     /// mark each later error.
     final_errors: BTreeSet<Uuid>,
-    /// Whether a step has succeeded, and its value cannot be stored. Each further run would repeat its effect.
-    pub(super) needs_operator: bool,
     /// The steps that have returned the errors of their methods.
     errors: BTreeMap<usize, StepCause>,
-}
-
-/// The error of a step, for the log.
-#[derive(Debug, Clone)]
-pub(super) struct StepCause {
-    pub(super) step: usize,
-    pub(super) text: String,
 }
 
 #[derive(Debug)]
@@ -209,9 +201,9 @@ impl Run {
     /// Notes that the handler has returned an error that it has not marked as transient. If a recorded result has caused it, and has
     /// also dropped a step, each retry does the same.
     pub(super) fn handle_final_error(&mut self) {
-        let (Some(finished), Some((dropped, _))) = (self.dropped_after, &self.failure) else { return };
+        let (Some(finished), Some(dropped)) = (self.dropped_after, &self.failure) else { return };
 
-        let step = dropped.step;
+        let step = dropped.cause.step;
         let status = statuses::dropped_by_error(self.name_of(step), self.name_of(finished));
         self.failure = None;
         self.fail(step, status, None);
@@ -240,9 +232,7 @@ impl Run {
     }
 
     pub(super) fn has_unanswered_keyed_call(&self, step: usize) -> bool {
-        self.journal
-            .calls_of(step)
-            .any(|(_, call)| call.id.kind == CallKind::Keyed && call.response.is_none())
+        self.journal.calls_of(step).any(|(_, call)| call.is_unanswered_keyed())
     }
 
     /// Ends the run without a success, after an error that the handler can still make final.
@@ -253,22 +243,26 @@ impl Run {
         self.has_only_answered_failures = had_only_answers;
     }
 
-    /// Leaves the request to an operator. The next failure is the reason, so it replaces an earlier one of a parallel step.
-    pub(super) fn prepare_hold(&mut self) {
-        self.needs_operator = true;
-        (self.failure, self.dropped_after) = (None, None);
-    }
-
     /// Ends the run without a result. Returns the status of its first failure.
     pub(super) fn fail(&mut self, step: usize, status: Status, cause: Option<String>) -> Status {
-        self.has_only_answered_failures = false;
+        self.add_failure(Failure::new(step, status, cause, Remedy::NextRun))
+    }
 
-        let text = cause.unwrap_or_else(|| status.message().to_owned());
-        self.failure.get_or_insert((StepCause { step, text }, status)).1.clone()
+    /// Like [`fail`](Self::fail). The reason for a hold replaces the earlier failure of a parallel step.
+    pub(super) fn add_failure(&mut self, failure: Failure) -> Status {
+        self.has_only_answered_failures = false;
+        if failure.remedy == Remedy::Hold {
+            (self.failure, self.dropped_after) = (None, None);
+        }
+        self.failure.get_or_insert(failure).status.clone()
+    }
+
+    pub(super) fn remedy(&self) -> Remedy {
+        self.failure.as_ref().map_or(Remedy::NextRun, |failure| failure.remedy)
     }
 
     fn check_not_failed(&self) -> Result<(), Status> {
-        self.failure.as_ref().map_or(Ok(()), |(_, status)| Err(status.clone()))
+        self.failure.as_ref().map_or(Ok(()), |failure| Err(failure.status.clone()))
     }
 
     /// Returns the place of a call in the journal.
@@ -297,7 +291,11 @@ impl Run {
             result.kind == ResponseKind::Ok || result.steps_before <= steps_before || result.call.step == step
         });
 
-        let (sent_at, gap_since) = (self.journal.call(index).sent_at, self.journal.header.gap_since);
+        // The runs in a gap have not known an id that an operator has given.
+        let has_new_id = self.journal.steps()[step].new_id.is_some();
+        let gap_since = if has_new_id { None } else { self.journal.header.gap_since };
+
+        let sent_at = self.journal.call(index).sent_at;
         self.journal.header.first_run_at.get_or_insert(now);
         if sent_at.is_none() {
             let call = self.journal.call_mut(index);
@@ -440,7 +438,7 @@ impl Run {
 
     /// Returns the step at which the run has stopped.
     pub(super) fn cause(&self) -> Option<&StepCause> {
-        let failure = self.failure.as_ref().map(|(error, _)| error);
+        let failure = self.failure.as_ref().map(|failure| &failure.cause);
         failure
             .or_else(|| self.provisional_errors(ResponseKind::AppError).next())
             .or_else(|| self.errors.get(&self.last_reached?))

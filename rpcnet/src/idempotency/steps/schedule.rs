@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::idempotency::{
-    interface::{Lane, NextRun, RunHistory},
+    interface::{Lane, NextRun, RunHistory, Stop},
     values::RecordId,
 };
 
@@ -20,12 +20,7 @@ const LASTING_AGE: Duration = Duration::from_secs(60);
 const CRASHES_MAX: u32 = 10;
 
 /// Returns the next run after one that has ended without a result.
-pub(crate) fn after_failure(
-    record: RecordId,
-    earlier: RunHistory,
-    step: Option<String>,
-    error: String,
-) -> NextRun {
+pub(crate) fn after_failure(record: RecordId, earlier: RunHistory, stop: Stop) -> NextRun {
     let delay = doubled_delay(earlier.failures);
     let failures = earlier.failures.saturating_add(1);
 
@@ -33,7 +28,7 @@ pub(crate) fn after_failure(
     let run_in = delay.mul_f64(0.75 + 0.25 * spread(record, failures));
     let lane = if earlier.age >= LASTING_AGE { Lane::Lasting } else { Lane::Recent };
     let history = RunHistory { failures, crashes: 0, lane, ..earlier };
-    NextRun { run_in: Some(run_in), history, step, error }
+    NextRun { run_in: Some(run_in), history, stop }
 }
 
 /// Returns the next run of a request whose worker has stopped, or `None` if it runs at once. `history` includes that crash.
@@ -46,12 +41,8 @@ pub(crate) fn after_crash(record: RecordId, history: RunHistory) -> Option<NextR
     // A request that ends its process takes those beside it along. At other times, they finish before they reach the limit.
     let delay = doubled_delay(crashes - 1).mul_f64(spread(record, crashes));
     let run_in = (crashes < CRASHES_MAX).then_some(delay);
-    Some(NextRun {
-        run_in,
-        history,
-        step: None,
-        error: format!("its worker has stopped during {crashes} runs in a row"),
-    })
+    let stop = Stop::without_step(format!("its worker has stopped during {crashes} runs in a row"));
+    Some(NextRun { run_in, history, stop })
 }
 
 fn doubled_delay(times: u32) -> Duration {
@@ -77,7 +68,7 @@ mod tests {
         for (failures, seconds) in [(0, 1.0), (1, 2.0), (5, 32.0), (6, 60.0), (u32::MAX, 60.0)] {
             let earlier = RunHistory { failures, crashes: 3, ..RunHistory::default() };
             let runs =
-                Vec::from_iter(records().map(|record| after_failure(record, earlier, None, String::new())));
+                Vec::from_iter(records().map(|record| after_failure(record, earlier, Stop::default())));
 
             let shares = runs.iter().map(|next| next.run_in.unwrap().as_secs_f64() / seconds);
             let least = shares.clone().fold(f64::MAX, f64::min);

@@ -4,16 +4,28 @@ use std::time::Duration;
 
 use crate::base::{Code, Executed, Reason, Status};
 
+const RETRY_ADVICE: &str = ", so the request is incomplete; retry with the same request id";
+const NO_NEW_ID_ADVICE: &str = "; the request may have run in part: do not send a new request id";
+
+/// Removes the advice for the caller from a message of this file. An operator must not follow it.
+pub(super) fn without_advice(text: &str) -> &str {
+    text.trim_end_matches(RETRY_ADVICE).trim_end_matches(NO_NEW_ID_ADVICE)
+}
+
 /// The error for a request with steps that a retry continues.
 pub(super) fn request_incomplete(problem: &str) -> Status {
-    let message = format!("{problem}, so the request is incomplete; retry with the same request id");
+    let message = format!("{problem}{RETRY_ADVICE}");
     Status::new(Reason::StepIncomplete, Executed::Unknown, message)
 }
 
 /// The error for a request that a retry alone does not repair.
 pub(super) fn request_failed(problem: &str) -> Status {
-    let message = format!("{problem}; the request may have run in part: do not send a new request id");
+    let message = format!("{problem}{NO_NEW_ID_ADVICE}");
     Status::with_code(Code::FailedPrecondition, Reason::StepIncomplete, Executed::Unknown, message)
+}
+
+pub(super) fn unreadable_journal() -> Status {
+    request_failed("this release cannot read the journal of the steps")
 }
 
 pub(super) fn step_failed(name: &str, problem: &str) -> Status {
@@ -108,6 +120,7 @@ pub(super) fn step_incomplete(name: &str, cause: &Status, has_gap: bool) -> Stat
              loses no write, `lossless=true` in the URL of its store prevents this)"
         }
         (Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
+        (Reason::RequestCancelled, _) => "has called a request that an operator has cancelled",
         (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
         (Reason::UndecodableResponse, _) => "has a response that this version of the service cannot read",
         (Reason::MessageTooLarge, _) => "has a message that is too large; see the log of the worker",

@@ -8,6 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     clock::UnixTime,
     encoding,
+    failure::{Failure, Remedy},
     journal::CallIndex,
     made_calls::{MadeCalls, StepKind},
     open_step::OpenStep,
@@ -15,7 +16,7 @@ use super::{
     statuses,
 };
 use crate::{
-    base::{ResponseKind, Status, error_text},
+    base::{Reason, ResponseKind, Status, error_text},
     call::Response,
     codec::{Codec, CodecError},
     idempotency::{request::now, values::StoredResponse},
@@ -52,22 +53,21 @@ impl OpenStep {
                 "has made no keyed call, but its earlier one has no response and may have taken effect",
             ));
         }
-        Codec::Json.encode(value).map_err(|error| {
-            self.run().prepare_hold();
-            self.fail_as_unreadable(error)
-        })
+        Codec::Json.encode(value).map_err(|error| self.fail_with_unfit_value(error, Remedy::Hold))
     }
 
     pub(super) async fn store_value(&self, index: CallIndex, json: Bytes) -> Result<(), Status> {
         let stored = Bytes::from(StoredResponse::new(&Response::new(ResponseKind::Ok, json)).to_bytes());
         if !self.run().reserve_room_for_value(stored.len()) {
-            self.run().prepare_hold();
-
             let limit = encoding::VALUES_BYTES_MAX >> 20;
-            return Err(self.fail(&format!(
+            let problem = format!(
                 "has a value of {} bytes, and those of a request can have {limit} MiB together; store it elsewhere, and return its key",
                 stored.len()
-            )));
+            );
+
+            let mut run = self.run();
+            let status = statuses::step_failed(run.name_of(self.index), &problem);
+            return Err(run.add_failure(Failure::new(self.index, status, None, Remedy::Hold)));
         }
 
         self.run().end_call(index, CallEnd::Responded(ResponseKind::Ok, Some(stored)));
@@ -128,12 +128,26 @@ impl OpenStep {
     fn fail_without_response(&self, calls: &MadeCalls, cause: String) -> Status {
         let Some(failure) = &calls.keyed_failure else { return self.fail_for_now(cause) };
 
-        let mut run = self.run();
-        run.restart_step(self.index);
+        self.run().restart_step(self.index);
+        self.fail_with_call(failure, cause)
+    }
 
+    /// Ends the run for the status of a call. `cause` is for the log.
+    pub(super) fn fail_with_call(&self, failure: &Status, cause: String) -> Status {
+        let mut run = self.run();
         let has_gap = run.journal.header.gap_since.is_some();
         let status = statuses::step_incomplete(run.name_of(self.index), failure, has_gap);
-        run.fail(self.index, status, Some(cause))
+
+        let may_have_run_before = matches!(
+            failure.reason(),
+            Reason::DedupWindowExceeded
+                | Reason::OutcomeUnknown
+                | Reason::AlreadyCompleted
+                | Reason::RequestIdReused
+        );
+        let is_refused = may_have_run_before && run.has_unanswered_keyed_call(self.index);
+        let remedy = if is_refused { Remedy::Permission } else { Remedy::NextRun };
+        run.add_failure(Failure::new(self.index, status, Some(cause), remedy))
     }
 
     /// Ends the run for a problem that can pass. `cause` is for the log.
@@ -146,9 +160,13 @@ impl OpenStep {
     }
 
     pub(super) fn fail_as_unreadable(&self, error: CodecError) -> Status {
+        self.fail_with_unfit_value(error, Remedy::NextRun)
+    }
+
+    fn fail_with_unfit_value(&self, error: CodecError, remedy: Remedy) -> Status {
         let mut run = self.run();
         let status =
             statuses::step_failed(run.name_of(self.index), "has a value that does not fit its type in JSON");
-        run.fail(self.index, status, Some(error_text::of_codec(error)))
+        run.add_failure(Failure::new(self.index, status, Some(error_text::of_codec(error)), remedy))
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct Writes {
     pub(super) has_ended: bool,
     /// Whether the store is known to have the durable request as open.
     pub(super) is_open: bool,
+    /// Whether a write has shown that the open request was cancelled or taken over.
+    pub(super) has_lost_claim: bool,
 }
 
 impl Writes {
@@ -103,7 +105,7 @@ impl Storage<'_> {
             }
             None => Journal::decode(self.local.take(self.request.record).as_slice()),
         };
-        journal.map_err(|_| statuses::request_failed("this release cannot read the journal of the steps"))
+        journal.map_err(|_| statuses::unreadable_journal())
     }
 
     /// Gives the journal a gap if its store may have lost entries.
@@ -261,6 +263,7 @@ impl Storage<'_> {
 
         writes.unconfirmed = Some(entry);
         let written = repeat_while_unavailable(&self.records, timeout, || store.write_journal(&write)).await;
+        writes.has_lost_claim |= writes.is_open && matches!(written, Err(StoreError::Fenced));
         written.map_err(|error| Status::new(Reason::StoreUnavailable, Executed::No, error.to_string()))?;
         writes.unconfirmed = None;
         writes.is_open = self.durable.is_some();

@@ -87,6 +87,12 @@ impl Fingerprints {
 pub struct CallerId(pub(crate) Option<u64>);
 
 impl RecordId {
+    /// Reverses [`to_bits`](Self::to_bits), for `rpcnet-postgres`.
+    #[doc(hidden)]
+    pub fn from_bits(bits: u128) -> Self {
+        Self([(bits >> 64) as u64, bits as u64])
+    }
+
     /// Returns the id as a number, for use as a key in a store.
     pub fn to_bits(self) -> u128 {
         u128::from(self.0[0]) << 64 | u128::from(self.0[1])

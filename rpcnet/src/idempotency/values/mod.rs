@@ -4,6 +4,7 @@ mod error;
 mod key;
 mod limits;
 mod outcome;
+mod request_info;
 mod stats;
 
 #[cfg(any(feature = "redb", feature = "redis"))]
@@ -16,6 +17,7 @@ pub use self::{
     key::{CallerId, Fingerprint, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},
+    request_info::{RequestFilter, RequestInfo, RequestPage, RequestState, StepInfo, StepState},
     stats::KeyedCallStats,
 };
 pub(super) use self::{

@@ -12,6 +12,10 @@ use crate::{
     codec::Codec,
 };
 
+/// The response of a cancelled request, after the prefix of JSON. Earlier releases replay it as an [`AppError`], so they do not run the
+/// request either. No encoder writes the first space, so no handler can return these bytes. `cancel_v1.sql` of `rpcnet-postgres` has them too.
+const CANCELLATION: &[u8] = br#" {"message":"an operator has cancelled this request","causes":[]}"#;
+
 /// How a request ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestOutcome {
@@ -55,6 +59,16 @@ impl StoredResponse {
 
         let encoded = encoded.map_err(|error| StoreError::EncodingFailed(error.to_string()))?;
         Ok(Self::new(&Response::new(kind, encoded)))
+    }
+
+    /// Returns the response that ends a durable request which an operator has cancelled.
+    pub(crate) fn cancellation() -> Self {
+        Self { kind: ResponseKind::AppError, bytes: [Codec::JSON_PREFIX, CANCELLATION].concat().into() }
+    }
+
+    pub(crate) fn is_cancellation(&self) -> bool {
+        self.kind == ResponseKind::AppError
+            && self.bytes.strip_prefix(Codec::JSON_PREFIX) == Some(CANCELLATION)
     }
 
     /// Returns whether the method returned an error.

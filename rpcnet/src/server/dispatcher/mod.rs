@@ -40,7 +40,7 @@ use super::{
     full_limits::OpenConnections,
     keyed::{
         KeyedCalls,
-        durable::{DurableCalls, continue_requests, development_store},
+        durable::{DurableCalls, continue_requests, count_requests, development_store},
         handover::{reply_from_memory, reply_to_query, reply_to_report},
         lookup::reply_to_lookup,
     },
@@ -123,6 +123,7 @@ impl RequestDispatcher {
         let detached = Arc::new(DetachedCalls::new(Arc::clone(&admission), has_layers));
         let durable =
             Arc::new(DurableCalls::new(Arc::clone(&keyed), Arc::clone(&detached), settings.durable_host));
+        settings.operator_methods.start(&durable, router.access_rules());
         let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached), Arc::clone(&durable));
         let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), launcher);
         #[cfg(feature = "tower")]
@@ -298,16 +299,23 @@ impl RequestDispatcher {
         async move { cache.records.monitor_store().await }
     }
 
-    /// Continues the open requests of the durable methods while the future is polled.
+    /// Continues and counts the open requests of the durable methods while the future is polled.
     pub(crate) fn continue_requests(
         &self,
         drain_notice: Option<DrainNotice>,
     ) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
-        continue_requests(
-            Arc::clone(&self.durable),
-            self.router.durable_routes().cloned().collect(),
-            drain_notice,
-        )
+        let routes = Vec::from_iter(self.router.durable_routes().cloned());
+        let names = routes.iter().map(|route| route.name.to_string()).collect();
+
+        let runner = continue_requests(Arc::clone(&self.durable), routes, drain_notice);
+        let census = count_requests(Arc::clone(&self.durable), names);
+        async {
+            tokio::select! {
+                biased;
+                never = runner => never,
+                never = census => never,
+            }
+        }
     }
 }
 

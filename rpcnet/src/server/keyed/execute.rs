@@ -80,8 +80,10 @@ pub(super) fn execute(
         if lease.is_in_store() {
             result = Box::pin(lease.apply_report(&execution.request.context, result)).await;
         }
+        let mut is_open = false;
         if Steps::are_used(&execution.request.context) {
-            lease.stays_unfinished = Box::pin(Steps::end_run(&execution.request.context, &mut result)).await;
+            let end = Box::pin(Steps::end_run(&execution.request.context, &mut result)).await;
+            (lease.stays_unfinished, is_open) = (end.stays_unfinished, end.is_open);
         }
         if execution.request.context.response_extras().is_not_executed {
             lease.mark_not_executed();
@@ -95,7 +97,9 @@ pub(super) fn execute(
             _ => claimed.lease.rejected_status(status),
         });
         let stored = result.as_ref().map(StoredResponse::new);
-        if claimed.lease.is_in_store() {
+        if is_open {
+            Box::pin(claimed.lease.finish_open(stored)).await?;
+        } else if claimed.lease.is_in_store() {
             // Boxed, so that a record in memory needs no room for the operations of a store.
             Box::pin(claimed.lease.finish(stored)).await;
         } else {

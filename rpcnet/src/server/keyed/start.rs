@@ -10,7 +10,9 @@ use crate::{
     call::{Context, Response},
     codec::Codecs,
     descriptor::{Idempotency, MethodLayout},
-    idempotency::{AttachedCall, Claimant, DurableRun, KeyedCallAction, Steps, store::StoredResponse},
+    idempotency::{
+        AttachedCall, Claimant, DurableRun, KeyedCallAction, Steps, request_cancelled, store::StoredResponse,
+    },
     server::{
         call::detached::DetachedCalls,
         routing::{
@@ -146,6 +148,10 @@ pub(super) fn replay(
     context: &Context,
     convert_with: Option<(&MethodLayout, Codecs)>,
 ) -> Result<Response, Status> {
+    if recorded.is_cancellation() {
+        return Err(request_cancelled());
+    }
+
     context.response_extras().is_replayed = true;
     let response = recorded.to_response();
     let Some((method, codecs)) = convert_with else { return Ok(response) };

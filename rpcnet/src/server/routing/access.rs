@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// The access rules of a server.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct AccessRules {
     rules: Vec<AccessRule>,
     pub(crate) anonymous_calls: AnonymousCalls,
@@ -100,13 +100,23 @@ impl AccessRules {
     ///
     /// A rule for `*` is not enough: programs write it for their customers, without thinking of the reports.
     pub(crate) fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
+        self.is_trusted(method, call, |methods| *methods != MethodPattern::All)
+    }
+
+    /// Returns whether a rule for exactly this method has its caller. A right that no wildcard gives cannot be given by mistake.
+    pub(crate) fn names_caller(&self, method: &str, call: &Context) -> bool {
+        self.is_trusted(method, call, |methods| matches!(methods, MethodPattern::Method(_)))
+    }
+
+    /// Returns whether a rule that is `specific` enough allows the caller. Without identities, only local programs are trusted.
+    fn is_trusted(&self, method: &str, call: &Context, specific: fn(&MethodPattern) -> bool) -> bool {
         let Some(caller) = call.identity() else {
             // A layer can check a token in any metadata, without setting an identity.
             let is_own = |name: &str| name.starts_with("proxy-rpcnet-") || name == TRACE_STATE;
             return self.is_unsecured_loopback && call.metadata().iter().all(|(name, _)| is_own(name));
         };
 
-        self.rules.iter().any(|rule| rule.methods != MethodPattern::All && rule.matches(method))
+        self.rules.iter().any(|rule| specific(&rule.methods) && rule.matches(method))
             && self.allowed_callers(method).iter().flatten().any(|pattern| pattern.matches(caller))
     }
 }

@@ -1,5 +1,6 @@
 //! The store of a server that has durable methods and no other store. It is for development: its requests end with the process.
 
+mod listing;
 mod open_requests;
 mod records;
 
@@ -13,7 +14,7 @@ pub use self::records::MemoryRecords;
 use crate::idempotency::{
     interface::{
         Claim, ClaimResult, Demand, DurableStore, EndedRequest, JournalEntry, JournalStore, NextRun,
-        OpenRequest, RecordState, RecordStore,
+        OpenRequest, OpenSummary, RecordState, RecordStore, RequestQuery, RequestRow,
     },
     values::{CacheLimits, RecordId, RequestOutcome, StoreError, StoreFuture},
 };
@@ -138,5 +139,21 @@ impl DurableStore for DevelopmentStore {
             records.schedule(record, next);
             Ok(())
         })
+    }
+
+    fn summarize<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, Vec<OpenSummary>> {
+        self.run(|records| Ok(records.summarize(cluster)))
+    }
+
+    fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>> {
+        self.run(|records| Ok(records.list(query)))
+    }
+
+    fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool> {
+        self.run(|records| Ok(records.make_due(record)))
+    }
+
+    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
+        self.run(|records| Ok(records.cancel(record, operator)))
     }
 }

@@ -8,8 +8,10 @@ use std::{
 use tokio::time::Instant;
 
 use crate::idempotency::{
-    interface::{Demand, DurableRequest, Lane, NextRun, OpenRequest, RunHistory},
-    values::RecordId,
+    interface::{
+        Demand, DurableRequest, Lane, ListPosition, NextRun, OpenRequest, RequestRow, RunHistory, Stop,
+    },
+    values::{RecordId, RequestState},
 };
 
 /// The cluster, the method and the lane. One demand reads one such key.
@@ -17,17 +19,21 @@ type LaneKey = (String, u64, Lane);
 
 #[derive(Debug, Default)]
 pub(super) struct OpenRequests {
+    /// The time from which the positions of a list count.
+    first_opened_at: Option<Instant>,
     rows: BTreeMap<RecordId, Row>,
     lanes: BTreeMap<LaneKey, BTreeSet<(Instant, RecordId)>>,
 }
 
 #[derive(Debug)]
-struct Row {
-    request: Arc<DurableRequest>,
-    opened_at: Instant,
+pub(super) struct Row {
+    pub(super) request: Arc<DurableRequest>,
+    pub(super) opened_at: Instant,
+    position: ListPosition,
     /// `None` if the request waits for an operator.
-    run_at: Option<Instant>,
-    history: RunHistory,
+    pub(super) run_at: Option<Instant>,
+    pub(super) history: RunHistory,
+    pub(super) stop: Stop,
     /// The last run that is counted in `history` as a crash.
     crashed_fence: Option<u64>,
 }
@@ -35,6 +41,40 @@ struct Row {
 impl Row {
     fn lane(&self) -> LaneKey {
         (self.request.cluster.clone(), self.request.method_id, self.history.lane)
+    }
+
+    fn to_open(&self, now: Instant, fingerprints: [u128; 2]) -> OpenRequest {
+        OpenRequest {
+            request: DurableRequest::clone(&self.request),
+            fingerprints,
+            run_in: self.run_at.map(|time| time.saturating_duration_since(now)),
+            history: RunHistory { age: now - self.opened_at, ..self.history },
+            has_new_crash: false,
+        }
+    }
+
+    pub(super) fn position(&self) -> ListPosition {
+        self.position
+    }
+
+    pub(super) fn state(&self, has_claim: bool) -> RequestState {
+        match self.run_at {
+            None => RequestState::Held,
+            Some(_) if self.stop.is_refused => RequestState::Refused,
+            Some(_) if has_claim => RequestState::Running,
+            Some(_) => RequestState::Waiting,
+        }
+    }
+
+    pub(super) fn to_listed(&self, now: Instant, state: RequestState, fingerprints: [u128; 2]) -> RequestRow {
+        RequestRow {
+            position: self.position,
+            open: self.to_open(now, fingerprints),
+            state,
+            stop: self.stop.clone(),
+            cancelled_by: None,
+            last_journal: Vec::new(),
+        }
     }
 }
 
@@ -55,31 +95,27 @@ impl OpenRequests {
         run_at: Instant,
     ) {
         let request = Arc::clone(request);
+        let since_first = now - *self.first_opened_at.get_or_insert(now);
         self.put(
             id,
             Row {
                 request,
                 opened_at: now,
+                position: ListPosition { opened_at: since_first.as_micros() as i64, record: id },
                 run_at: Some(run_at),
                 history: RunHistory::default(),
+                stop: Stop::default(),
                 crashed_fence: None,
             },
         );
     }
 
-    pub(super) fn remove(&mut self, id: RecordId) -> Option<Arc<DurableRequest>> {
-        Some(self.take(id)?.request)
+    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.values()
     }
 
     pub(super) fn find(&self, now: Instant, id: RecordId, fingerprints: [u128; 2]) -> Option<OpenRequest> {
-        let row = self.rows.get(&id)?;
-        Some(OpenRequest {
-            request: DurableRequest::clone(&row.request),
-            fingerprints,
-            run_in: row.run_at.map(|time| time.saturating_duration_since(now)),
-            history: RunHistory { age: now - row.opened_at, ..row.history },
-            has_new_crash: false,
-        })
+        Some(self.rows.get(&id)?.to_open(now, fingerprints))
     }
 
     pub(super) fn first_due(&self, now: Instant, cluster: &str, demand: &Demand) -> Option<RecordId> {
@@ -108,9 +144,18 @@ impl OpenRequests {
 
         if row.run_at.is_some() {
             row.run_at = next.run_in.map(|delay| now + delay);
-            row.history = next.history;
+            (row.history, row.stop) = (next.history, next.stop.clone());
         }
         self.put(id, row);
+    }
+
+    pub(super) fn make_due(&mut self, id: RecordId) -> bool {
+        let Some(mut row) = self.take(id) else { return false };
+
+        row.run_at = Some(row.opened_at);
+        (row.history.crashes, row.stop.is_refused) = (0, false);
+        self.put(id, row);
+        true
     }
 
     fn put(&mut self, id: RecordId, row: Row) {
@@ -120,7 +165,7 @@ impl OpenRequests {
         self.rows.insert(id, row);
     }
 
-    fn take(&mut self, id: RecordId) -> Option<Row> {
+    pub(super) fn take(&mut self, id: RecordId) -> Option<Row> {
         let row = self.rows.remove(&id)?;
         if let (Some(run_at), Some(lane)) = (row.run_at, self.lanes.get_mut(&row.lane())) {
             lane.remove(&(run_at, id));

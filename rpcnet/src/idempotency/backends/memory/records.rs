@@ -4,13 +4,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::open_requests::OpenRequests;
+use super::{
+    listing,
+    open_requests::{OpenRequests, Row},
+};
 use crate::idempotency::{
     interface::{
         Claim, ClaimResult, DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, EndedRequest, JournalEntry,
-        NextRun, OpenRequest, RecordState,
+        NextRun, OpenRequest, OpenSummary, RecordState, RequestQuery, RequestRow,
     },
-    values::{CacheLimits, Fingerprint, RecordId, RequestOutcome, StoreError, StoredResponse},
+    values::{CacheLimits, Fingerprint, RecordId, RequestOutcome, RequestState, StoreError, StoredResponse},
 };
 
 /// The time between two claims of a request that is running in another process, as with PostgreSQL.
@@ -45,6 +48,15 @@ struct Record {
     response: Option<StoredResponse>,
     journal: Vec<Vec<u8>>,
     ended_request: Option<Arc<DurableRequest>>,
+    cancellation: Option<Box<Cancellation>>,
+}
+
+/// The state in which an operator has ended a request.
+#[derive(Debug)]
+struct Cancellation {
+    row: Row,
+    operator: String,
+    journal: Vec<Vec<u8>>,
 }
 
 impl Record {
@@ -53,6 +65,10 @@ impl Record {
         let kept_for = if has_durable_result { window.max(DURABLE_RESULT_KEPT_MIN) } else { window };
 
         self.is_open || self.ends_at.elapsed() <= kept_for
+    }
+
+    fn has_claim(&self, now: Instant) -> bool {
+        self.is_running && now < self.ends_at
     }
 
     fn fingerprints(&self) -> [u128; 2] {
@@ -140,7 +156,7 @@ impl MemoryRecords {
                 self.open.postpone(id, now + Self::LEASE);
 
                 let record = &self.records[&id];
-                if record.is_running && now < record.ends_at {
+                if record.has_claim(now) {
                     continue;
                 }
                 let has_new_crash = record.is_running && self.open.count_crash(id, record.fence);
@@ -153,6 +169,58 @@ impl MemoryRecords {
     /// See [`DurableStore::schedule`](crate::workspace::DurableStore::schedule).
     pub fn schedule(&mut self, id: RecordId, next: &NextRun) {
         self.open.schedule(Instant::now(), id, next);
+    }
+
+    /// See [`DurableStore::summarize`](crate::workspace::DurableStore::summarize).
+    pub fn summarize(&self, cluster: &str) -> Vec<OpenSummary> {
+        listing::summarize(Instant::now(), self.open.rows().filter(|row| row.request.cluster == cluster))
+    }
+
+    /// See [`DurableStore::list`](crate::workspace::DurableStore::list).
+    pub fn list(&mut self, query: &RequestQuery) -> Vec<RequestRow> {
+        self.remove_expired();
+        let now = Instant::now();
+        let record_of = |row: &Row| &self.records[&row.position().record];
+
+        let open = self.open.rows().map(|row| (row, row.state(record_of(row).has_claim(now))));
+        let cancelled = self.records.values().filter_map(|record| record.cancellation.as_deref());
+        let mut found =
+            Vec::from_iter(open.chain(cancelled.map(|ended| (&ended.row, RequestState::Cancelled))));
+
+        found.retain(|(row, state)| listing::matches(query, now, row, *state));
+        found.sort_by_key(|(row, _)| row.position());
+        found.truncate(query.limit);
+
+        let to_listed = |(row, state): (&Row, RequestState)| {
+            let record = record_of(row);
+            let mut listed = row.to_listed(now, state, record.fingerprints());
+            if let Some(ended) = &record.cancellation {
+                (listed.cancelled_by, listed.last_journal) =
+                    (Some(ended.operator.clone()), ended.journal.clone());
+            }
+            listed
+        };
+        found.into_iter().map(to_listed).collect()
+    }
+
+    /// See [`DurableStore::make_due`](crate::workspace::DurableStore::make_due).
+    pub fn make_due(&mut self, id: RecordId) -> bool {
+        self.open.make_due(id)
+    }
+
+    /// See [`DurableStore::cancel`](crate::workspace::DurableStore::cancel).
+    pub fn cancel(&mut self, id: RecordId, operator: &str) -> bool {
+        let (Some(row), Some(record)) = (self.open.take(id), self.records.get_mut(&id)) else { return false };
+
+        self.last_fence += 1;
+        (record.fence, record.ends_at) = (self.last_fence, Instant::now());
+        (record.is_running, record.is_open) = (false, false);
+        record.response = Some(StoredResponse::cancellation());
+        record.ended_request = Some(Arc::clone(&row.request));
+
+        let journal = std::mem::take(&mut record.journal);
+        record.cancellation = Some(Box::new(Cancellation { row, operator: operator.to_owned(), journal }));
+        true
     }
 
     fn find(&mut self, id: RecordId) -> Option<&mut Record> {
@@ -252,8 +320,8 @@ impl MemoryRecords {
             RequestOutcome::NotExecuted => drop(self.records.remove(&id)),
         }
 
-        if let (Some(request), Some(record)) = (self.open.remove(id), self.records.get_mut(&id)) {
-            record.ended_request = Some(request);
+        if let (Some(row), Some(record)) = (self.open.take(id), self.records.get_mut(&id)) {
+            record.ended_request = Some(row.request);
         }
         Ok(())
     }
@@ -288,6 +356,7 @@ impl MemoryRecords {
                     response: None,
                     journal: Vec::new(),
                     ended_request: None,
+                    cancellation: None,
                 },
             );
         }

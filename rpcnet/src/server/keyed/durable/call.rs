@@ -10,8 +10,8 @@ use crate::{
     call::{CallOptions, Context, Response},
     descriptor::MethodLayout,
     idempotency::{
-        DurableRequest, DurableRun, IdempotencyCache, StillOpen, continued_by_workers, store::RecordState,
-        wait_for_run,
+        DurableRequest, DurableRun, IdempotencyCache, LostClaim, StillOpen, continued_by_workers,
+        store::RecordState, wait_for_run,
     },
     server::{
         keyed::{
@@ -71,7 +71,7 @@ pub(crate) fn start(
 
         let open = match StillOpen::of(&status) {
             Some(open) => open,
-            None if status.reason() == Reason::RequestIdReused => {
+            None if status.reason() == Reason::RequestIdReused || LostClaim::is_cause_of(&status) => {
                 find_with_equal_arguments(&cache, &name, method, &stored.arguments).await?.ok_or(status)?
             }
             None => return Err(status),
@@ -109,7 +109,7 @@ async fn refuse_if_new(
     }
 }
 
-/// Returns the request of a call whose bytes differ from those of the first one, if their values are equal. A new version of the
+/// Returns the stored request of a call, if their arguments have equal values. Their bytes can differ, because a new version of the
 /// arguments can have a further field.
 async fn find_with_equal_arguments(
     cache: &IdempotencyCache,

@@ -17,7 +17,7 @@ use crate::{
     codec::Codecs,
     descriptor::MethodLayout,
     idempotency::{
-        Demand, DurableRequest, DurableRun, DurableStore, Lane, NextRun, OpenRequest, Steps, resume,
+        Demand, DurableRequest, DurableRun, DurableStore, Lane, NextRun, OpenRequest, Steps, Stop, resume,
         schedule,
         store::{RecordId, StoreError},
     },
@@ -174,7 +174,7 @@ async fn run(
     let request = match receive(method, &open.request, drain_notice) {
         Ok(request) => request,
         Err(status) => {
-            let next = schedule::after_failure(record, open.history, None, status.error_text());
+            let next = schedule::after_failure(record, open.history, Stop::without_step(status.error_text()));
             return postpone(&calls, record, &open.request, next).await;
         }
     };
@@ -237,7 +237,7 @@ fn receive(
 /// Sets the next run of a request that does not run now.
 async fn postpone(calls: &DurableCalls, record: RecordId, request: &DurableRequest, next: NextRun) {
     let DurableRequest { method, request_id, .. } = request;
-    let (caller, error) = (request.caller(), &*next.error);
+    let (caller, error) = (request.caller(), next.stop.error.as_deref());
 
     if next.run_in.is_none() {
         tracing::error!(target: Steps::LOG_TARGET, method, caller, %request_id, error, "a durable request waits for an operator");

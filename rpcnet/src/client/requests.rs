@@ -1,0 +1,187 @@
+//! The client with which an operator lists, retries and cancels durable requests, and its messages.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use uuid::Uuid;
+
+use super::invoker::CallInvoker;
+use crate::{
+    base::{CallError, Executed, MethodId, Reason, Status},
+    call::{CallOptions, Request},
+    codec::Codec,
+    idempotency::{RequestFilter, RequestInfo, RequestPage},
+};
+
+/// The method that returns requests. Its argument is a [`Read`].
+pub(crate) const READ_METHOD: &str = "rpcnet/requests";
+
+/// The method that changes a request. Its argument is a [`Change`].
+pub(crate) const CHANGE_METHOD: &str = "rpcnet/change_request";
+
+/// Marks a call of this client. An HTTP port drops headers with this prefix, so its clients cannot act with the identity of its node.
+pub(crate) const OPERATOR_METADATA: &str = "proxy-rpcnet-operator";
+
+/// Stands for all methods.
+pub(crate) const ALL_METHODS: &str = "*";
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Read {
+    List { methods: String, filter: RequestFilter },
+    Show { methods: String, id: Uuid },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Change {
+    pub(crate) methods: String,
+    pub(crate) id: Uuid,
+    pub(crate) action: Action,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Action {
+    Retry,
+    Allow { step: String, with_new_id: bool },
+    Cancel,
+}
+
+/// Lists, retries and cancels the open requests of durable methods, as the command `rpcnet requests` does.
+///
+/// ```
+/// use rpcnet::{CallError, Channel};
+/// use rpcnet::requests::{RequestFilter, RequestsClient};
+///
+/// async fn retry_oldest(channel: Channel) -> Result<(), CallError> {
+///     let orders = RequestsClient::new(channel, "Checkout");
+///     for order in orders.list(&RequestFilter::default()).await?.requests {
+///         orders.retry(order.key).await?;
+///     }
+///     Ok(())
+/// }
+/// ```
+///
+/// The methods that take an `id` accept a request id or a [`key`](RequestInfo::key).
+///
+/// # Rights
+///
+/// Reading calls `rpcnet/requests`, and follows the access rules. **A change needs a rule that names `rpcnet/change_request`**: one for
+/// `rpcnet/*` or `*` is not enough. A loopback port without TLS and tokens needs no rule. The worker logs each change with the identity of
+/// its caller.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct RequestsClient<C> {
+    invoker: C,
+    methods: String,
+}
+
+impl<C: CallInvoker> RequestsClient<C> {
+    /// Creates a client for the requests of a service such as `Checkout`, or of a method such as `Checkout/place`. A cluster client calls
+    /// the workers of that service.
+    ///
+    /// `*` selects all requests in the store of the server that gets the call, so use it with a channel to one server.
+    pub fn new(invoker: C, methods: &str) -> Self {
+        Self { invoker, methods: methods.strip_suffix("/*").unwrap_or(methods).to_owned() }
+    }
+
+    /// Returns a page of the requests that match `filter`, the oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the filter is invalid, or if the store of the server is unavailable.
+    pub async fn list(&self, filter: &RequestFilter) -> Result<RequestPage, CallError> {
+        let read = Read::List { methods: self.methods.clone(), filter: filter.clone() };
+        self.call(READ_METHOD, true, &read).await
+    }
+
+    /// Returns a request with its arguments and steps, or `None` if it is neither open nor cancelled.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with their keys if several requests have this request id.
+    pub async fn show(&self, id: Uuid) -> Result<Option<RequestInfo>, CallError> {
+        self.call(READ_METHOD, true, &Read::Show { methods: self.methods.clone(), id }).await
+    }
+
+    /// Lets a worker run an open request now, also a held one. It runs as its original caller, and repeats no step that has a value.
+    ///
+    /// Returns the request as it was before, and does not wait for the run.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with [`Code::NotFound`](crate::Code::NotFound) if the request is neither open nor cancelled, and one with
+    /// `FailedPrecondition` if it is cancelled.
+    pub async fn retry(&self, id: Uuid) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::Retry).await
+    }
+
+    /// Like [`retry`](Self::retry), and lets a [refused](crate::requests::RequestState::Refused) step run with its id. **Check
+    /// first in the data of its service that it has not taken effect.**
+    ///
+    /// # Errors
+    ///
+    /// Also returns an error if the last run was not refused at this step, or if a worker runs the request at this moment.
+    pub async fn allow_step(&self, id: Uuid, step: &str) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::Allow { step: step.to_owned(), with_new_id: false }).await
+    }
+
+    /// Like [`allow_step`](Self::allow_step), for a step whose service still refuses its id. With the new id, an outside provider cannot
+    /// recognize the first call either.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`allow_step`](Self::allow_step).
+    pub async fn allow_step_with_new_id(&self, id: Uuid, step: &str) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::Allow { step: step.to_owned(), with_new_id: true }).await
+    }
+
+    /// Ends an open request. It starts no further step and cannot commit, and its callers get [`Reason::RequestCancelled`].
+    ///
+    /// **Nothing is undone, and a step that has started can still take effect.** Returns the request with its final list of steps, also
+    /// if it was cancelled before.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with [`Code::NotFound`](crate::Code::NotFound) if the request is not open, as when it has just got its result.
+    pub async fn cancel(&self, id: Uuid) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::Cancel).await
+    }
+
+    async fn change(&self, id: Uuid, action: Action) -> Result<RequestInfo, CallError> {
+        // The step can have run and lost its response between two attempts.
+        let is_idempotent = !matches!(action, Action::Allow { .. });
+        self.call(CHANGE_METHOD, is_idempotent, &Change { methods: self.methods.clone(), id, action }).await
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        is_idempotent: bool,
+        argument: &impl Serialize,
+    ) -> Result<T, CallError> {
+        let unencodable = |error: String| Status::new(Reason::Unencodable, Executed::No, error);
+        let payload = Codec::Json.encode(argument).map_err(|error| unencodable(error.to_string()))?;
+
+        let defaults = self.invoker.default_options();
+        let metadata = defaults.get_metadata().cloned().unwrap_or_default().with(OPERATOR_METADATA, "1");
+        let metadata = metadata.map_err(|error| unencodable(error.to_string()))?;
+        let options = CallOptions::new().idempotent(is_idempotent).metadata(metadata).or(&defaults);
+
+        // A cluster client selects the workers by the service in the name. Only the id is sent.
+        let name = match self.methods.split('/').next() {
+            None | Some(ALL_METHODS) => method.to_owned(),
+            Some(service) => format!("{service}/{}", method.replace('/', ".")),
+        };
+        let request = Request {
+            method: MethodId::from_name(method),
+            measure: false,
+            ..Request::untyped(&name, payload, options)
+        };
+
+        let response = self.invoker.invoke(request).await?.into_result()?;
+        Codec::Json.decode(&response).map_err(|error| {
+            let message = format!("invalid response of {method}: {error}");
+            Status::new(Reason::UndecodableResponse, Executed::Yes, message).into()
+        })
+    }
+}

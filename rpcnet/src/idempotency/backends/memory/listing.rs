@@ -1,0 +1,63 @@
+//! The lists and the summaries of the requests in memory.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use tokio::time::Instant;
+
+use super::open_requests::Row;
+use crate::idempotency::{
+    interface::{OVERDUE_AFTER, OpenSummary, RequestQuery},
+    values::RequestState,
+};
+
+pub(super) fn matches(query: &RequestQuery, now: Instant, row: &Row, state: RequestState) -> bool {
+    let request = &row.request;
+    let has_method = |name: &str| {
+        request.method.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    let has_state = match query.state {
+        Some(wanted) => wanted == state,
+        None => state != RequestState::Cancelled || query.id.is_some(),
+    };
+
+    has_state
+        && request.cluster == query.cluster
+        && query.methods.as_deref().is_none_or(has_method)
+        && query
+            .id
+            .is_none_or(|id| id == request.request_id || id.as_u128() == row.position().record.to_bits())
+        && (query.caller.is_none() || query.caller.as_deref() == request.caller())
+        && (query.step.is_none() || query.step == row.stop.step)
+        && now - row.opened_at >= query.older_than
+        && Some(row.position()) > query.after
+}
+
+pub(super) fn summarize<'a>(now: Instant, rows: impl Iterator<Item = &'a Row>) -> Vec<OpenSummary> {
+    let mut by_method = BTreeMap::<_, Vec<_>>::new();
+    for row in rows {
+        by_method.entry(&row.request.method).or_default().push(row);
+    }
+    by_method.into_iter().map(|(method, rows)| summarize_method(now, method, &rows)).collect()
+}
+
+fn summarize_method(now: Instant, method: &str, rows: &[&Row]) -> OpenSummary {
+    let mut summary = OpenSummary { method: method.to_owned(), ..OpenSummary::default() };
+    let mut by_step = BTreeMap::<_, (u64, _)>::new();
+
+    for row in rows {
+        summary.open += 1;
+        summary.oldest_age = summary.oldest_age.max(now - row.opened_at);
+        summary.needing_operator += u64::from(row.run_at.is_none() || row.stop.is_refused);
+
+        let has_stopped = row.history.failures > 0 || row.history.crashes > 0;
+        if has_stopped || row.run_at.is_none_or(|time| time + OVERDUE_AFTER < now) {
+            summary.delayed += 1;
+            by_step.entry(&row.stop.step).or_insert((0, &row.stop.error)).0 += 1;
+        }
+    }
+
+    if let Some((step, (count, error))) = by_step.into_iter().min_by_key(|(_, (count, _))| Reverse(*count)) {
+        (summary.step, summary.at_step, summary.error) = (step.clone(), count, error.clone());
+    }
+    summary
+}

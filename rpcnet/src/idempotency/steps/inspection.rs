@@ -1,0 +1,96 @@
+//! The journal of an open request in the hands of an operator, who reads its steps or allows a refused one.
+
+use uuid::Uuid;
+
+use super::{
+    clock::UnixTime,
+    journal::{Call, CallKind, Journal, Step},
+    statuses,
+};
+use crate::{
+    base::{ResponseKind, Status},
+    codec::Codec,
+    idempotency::{
+        interface::JournalEntry,
+        request::{ExecutionLease, Records},
+        values::{RecordId, RequestKey, StepInfo, StepState, StoredResponse},
+    },
+};
+
+/// Returns the entries of the journal of an open request.
+pub(crate) async fn read_entries(records: &Records, record: RecordId) -> Result<Vec<Vec<u8>>, Status> {
+    let Some(journals) = records.store.as_ref().and_then(|store| store.journals()) else {
+        return Ok(Vec::new());
+    };
+    journals.read_journal(record).await.map_err(|error| records.handle_side_error(&error))
+}
+
+/// Returns the steps that a request has begun, in the order of its handler.
+pub(crate) fn describe_steps(request: RequestKey<'_>, entries: &[Vec<u8>]) -> Result<Vec<StepInfo>, Status> {
+    let journal = decode(entries)?;
+
+    let steps = journal.order().into_iter().map(|index| &journal.steps()[index]);
+    Ok(steps.filter(|step| !step.calls.is_empty()).map(|step| describe(request, step)).collect())
+}
+
+/// Lets the unanswered keyed call of a step run. `lease` keeps the runs of the request away meanwhile. Returns false if the step has no
+/// such call.
+pub(crate) async fn allow_step(
+    records: &Records,
+    lease: &ExecutionLease,
+    name: &str,
+    new_id: Option<Uuid>,
+) -> Result<bool, Status> {
+    let journals = records.store.as_ref().and_then(|store| store.journals());
+    let (Some(journals), Some(claimed)) = (journals, lease.running_request().store_record) else {
+        return Ok(false);
+    };
+
+    let mut journal = decode(&read_entries(records, claimed.record).await?)?;
+    let now = UnixTime::now();
+    if !journal.allow_step(now, name, new_id) {
+        return Ok(false);
+    }
+    let entry =
+        journal.next_entry(now, None).ok_or_else(|| statuses::request_failed("its journal is full"))?;
+
+    let write = JournalEntry {
+        record: claimed.record,
+        fence: claimed.fence,
+        index: entry.index,
+        bytes: entry.encode(),
+        rollback_record: None,
+        opens: None,
+    };
+    journals.write_journal(&write).await.map_err(|error| records.handle_side_error(&error))?;
+    Ok(true)
+}
+
+fn decode(entries: &[Vec<u8>]) -> Result<Journal, Status> {
+    Journal::decode(entries).map_err(|_| statuses::unreadable_journal())
+}
+
+fn describe(request: RequestKey<'_>, step: &Step) -> StepInfo {
+    let first_of = |kind| step.calls.iter().find(|call| call.id.kind == kind);
+    let response_of = |call: &Call| Some(StoredResponse::from_bytes(call.response.as_ref()?)?.to_response());
+
+    let (future, keyed) = (first_of(CallKind::Future), first_of(CallKind::Keyed));
+    // The deprecated `step` has no future, and only the responses of its calls.
+    let response = future.or(keyed).or(step.calls.last()).and_then(response_of);
+    let response = response.or_else(|| keyed.and_then(response_of));
+
+    let state = match &response {
+        Some(response) if response.kind == ResponseKind::Ok => StepState::Done,
+        Some(_) => StepState::Failed,
+        None if keyed.is_some_and(Call::is_unanswered_keyed) => StepState::Unanswered,
+        None => StepState::Started,
+    };
+    let json = response.as_ref().and_then(|response| response.payload.strip_prefix(Codec::JSON_PREFIX));
+
+    StepInfo {
+        name: step.name.clone(),
+        id: Some(step.new_id.unwrap_or_else(|| request.step_id(&step.name))),
+        state,
+        value: json.map(|json| String::from_utf8_lossy(json).into_owned()),
+    }
+}

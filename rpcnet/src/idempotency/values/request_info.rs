@@ -1,0 +1,148 @@
+//! Durable requests as an operator sees them. These types travel as JSON, so a new field needs a default.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// An open or cancelled request of a durable method.
+///
+/// The fields marked *private* are `None` unless the reader may read the texts of errors: it needs an access rule for `rpcnet/*`, or an
+/// unsecured loopback port.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RequestInfo {
+    /// Identifies the request in its store, also if another caller or method has the same request id.
+    pub key: Uuid,
+    /// The full name of its method, such as `Checkout/place`.
+    pub method: String,
+    /// The id that its caller has sent. Private.
+    pub request_id: Option<Uuid>,
+    /// The name of its caller, unless that is anonymous. Private.
+    pub caller: Option<String>,
+    /// What it waits for.
+    pub state: RequestState,
+    /// The time since its first step.
+    pub age: Duration,
+    /// The time until its next run. `None` while it runs, and if it is held or cancelled.
+    pub next_run_in: Option<Duration>,
+    /// The number of its runs that have ended without a result.
+    pub failures: u32,
+    /// The number of its runs in a row whose worker has stopped.
+    pub crashes: u32,
+    /// The step at which its last failed run has stopped.
+    pub step: Option<String>,
+    /// The error of that run. Private.
+    pub error: Option<String>,
+    /// The operator that has cancelled it. Private.
+    pub cancelled_by: Option<String>,
+    /// The trace of its first call, as in the header `traceparent`. Private.
+    pub trace: Option<String>,
+    /// Its arguments in JSON. Private, and `None` in a list.
+    pub arguments: Option<String>,
+    /// The steps that it has begun, in the order of its handler. Empty in a list.
+    pub steps: Vec<StepInfo>,
+}
+
+/// The state of a durable request without a result of its handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RequestState {
+    /// A worker runs its handler.
+    Running,
+    /// The workers run it again by themselves.
+    Waiting,
+    /// A step may have run, and its service cannot tell. It fails until an operator allows that step.
+    Refused,
+    /// No worker runs it until an operator retries it.
+    Held,
+    /// An operator has ended it.
+    Cancelled,
+    /// A state of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl RequestState {
+    /// Returns the name that the state has in JSON, such as `held`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Waiting => "waiting",
+            Self::Refused => "refused",
+            Self::Held => "held",
+            Self::Cancelled => "cancelled",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// A step that a request has begun.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepInfo {
+    /// The name that the handler has given it.
+    pub name: String,
+    /// The id that its function gets, by which its service or provider finds it. [Private](RequestInfo).
+    pub id: Option<Uuid>,
+    /// What is known about its effect.
+    pub state: StepState,
+    /// Its value in JSON, or the error of its keyed call. [Private](RequestInfo).
+    pub value: Option<String>,
+}
+
+/// The outcome of a step so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StepState {
+    /// Its value is stored, or the success of its keyed call.
+    Done,
+    /// Its keyed method has returned an error, which each run gets again.
+    Failed,
+    /// Its keyed call has no response, and **may have taken effect**.
+    Unanswered,
+    /// It has no value. Its function still runs or has failed, and **may have taken effect**.
+    Started,
+    /// A state of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Selects the requests of a list. The default selects all open ones.
+///
+/// ```
+/// use rpcnet::requests::{RequestFilter, RequestState};
+///
+/// let mut filter = RequestFilter::default();
+/// filter.state = Some(RequestState::Held);
+/// ```
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+// A server that ignored the filter of a later release would select too many requests.
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RequestFilter {
+    /// Only requests in this state. Cancelled ones are listed only with it.
+    pub state: Option<RequestState>,
+    /// Only requests of the caller with this name.
+    pub caller: Option<String>,
+    /// Only requests whose last failed run has stopped at this step.
+    pub step: Option<String>,
+    /// Only requests of at least this age.
+    pub older_than: Option<Duration>,
+    /// The [`next`](RequestPage::next) of the previous page.
+    pub after: Option<String>,
+    /// The maximum number of requests in the page, from 1 to 1000. Default: 100.
+    pub limit: Option<usize>,
+}
+
+/// A part of a list of requests, the oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RequestPage {
+    /// The requests, without their arguments and steps.
+    pub requests: Vec<RequestInfo>,
+    /// The value of [`RequestFilter::after`] for the next page, or `None` if this is the last one.
+    pub next: Option<String>,
+}

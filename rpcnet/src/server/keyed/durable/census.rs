@@ -1,0 +1,52 @@
+//! Counts the open requests of a worker's cluster, for its metrics and its report.
+
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::state::DurableCalls;
+use crate::{base::lasting::LastingFault, idempotency::OpenSummary};
+
+/// The least time between two counts.
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+
+/// The pause after a count is this multiple of its time. A count reads each open request, and must not slow a large backlog.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The longest pause, which a slow store causes.
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Counts while the future is polled. Each of `methods` gets a summary, also without requests, so that its metrics exist.
+pub(crate) async fn count_requests(calls: Arc<DurableCalls>, methods: Vec<String>) -> Infallible {
+    let records = &calls.keyed.cache.records;
+    let (Some(store), false) = (records.durable_store(), methods.is_empty()) else { return pending().await };
+
+    let mut fault = LastingFault::default().starting_after(INTERVAL_MAX);
+    loop {
+        let started_at = Instant::now();
+        match store.summarize(calls.cluster_name()).await {
+            Ok(summaries) => {
+                let now = Instant::now().into_std();
+                fault.handle_success(now);
+                records.open_summaries.set(now, with_all(&methods, summaries));
+            }
+            Err(error) => {
+                if let Some(seconds) = fault.handle_failure(Instant::now().into_std()) {
+                    tracing::warn!(%error, seconds, "cannot count the open requests, so their metrics are outdated");
+                }
+            }
+        }
+        sleep((started_at.elapsed() * PAUSE_FACTOR).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+    }
+}
+
+fn with_all(methods: &[String], mut summaries: Vec<OpenSummary>) -> Vec<OpenSummary> {
+    for method in methods {
+        if !summaries.iter().any(|summary| summary.method == *method) {
+            summaries.push(OpenSummary { method: method.clone(), ..OpenSummary::default() });
+        }
+    }
+
+    summaries.sort_by(|one, other| one.method.cmp(&other.method));
+    summaries
+}

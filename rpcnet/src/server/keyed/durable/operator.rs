@@ -1,0 +1,314 @@
+//! What an operator does with open requests: list, show, retry and cancel them.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::state::DurableCalls;
+use crate::{
+    base::{Code, Executed, Reason, Status, error_text, log_limit::warning_due},
+    client::requests::{ALL_METHODS, Action, Change},
+    idempotency::{
+        DurableStore, ListPosition, RequestFilter, RequestInfo, RequestPage, RequestQuery, RequestRow,
+        RequestState, StepInfo, Steps, continued_by_workers, inspection, resume,
+        store::{RecordId, StoreError},
+    },
+    server::keyed::request_name::RequestName,
+};
+
+const PAGE_ROWS_DEFAULT: usize = 100;
+const PAGE_ROWS_MAX: usize = 1000;
+
+/// The number of keys in the error for a request id that several requests have.
+const NAMED_KEYS_MAX: usize = 4;
+
+/// The caller of an operator's method. It has the right to make that call.
+pub(super) struct Operator {
+    pub(super) calls: Arc<DurableCalls>,
+    /// For the log and the store.
+    pub(super) name: String,
+    pub(super) may_read_texts: bool,
+}
+
+impl Operator {
+    pub(super) async fn list(&self, methods: String, filter: RequestFilter) -> Result<RequestPage, Status> {
+        let limit = filter.limit.unwrap_or(PAGE_ROWS_DEFAULT);
+        if !(1..=PAGE_ROWS_MAX).contains(&limit) {
+            return Err(invalid(format!("the limit is {limit}, and must be from 1 to {PAGE_ROWS_MAX}")));
+        }
+        if filter.caller.is_some() && !self.may_read_texts {
+            let message =
+                "only a reader of error texts may select a caller: allow it `rpcnet/*` on the server";
+            return Err(Status::new(Reason::PermissionDenied, Executed::No, message));
+        }
+
+        let query = RequestQuery {
+            state: filter.state,
+            caller: filter.caller,
+            step: filter.step,
+            older_than: filter.older_than.unwrap_or_default(),
+            after: filter.after.as_deref().map(parse_position).transpose()?,
+            // The further row shows whether a page follows.
+            limit: limit + 1,
+            ..self.query(methods)
+        };
+        let mut rows = self.select(&query).await?;
+
+        let has_more = rows.len() > limit;
+        rows.truncate(limit);
+        let next = if has_more { rows.last().map(|row| format_position(row.position)) } else { None };
+        Ok(RequestPage { requests: rows.into_iter().map(|row| self.to_info(row)).collect(), next })
+    }
+
+    pub(super) async fn show(&self, methods: String, id: Uuid) -> Result<Option<RequestInfo>, Status> {
+        let Some(row) = self.find(methods, id).await? else { return Ok(None) };
+        self.with_details(row).await.map(Some)
+    }
+
+    pub(super) async fn change(&self, change: Change) -> Result<RequestInfo, Status> {
+        let Change { methods, id, action } = change;
+        let row = self.find(methods, id).await?.ok_or_else(|| not_open(id))?;
+
+        match (action, row.state) {
+            (Action::Cancel, RequestState::Cancelled) => self.with_details(row).await,
+            (Action::Cancel, _) => self.cancel(id, &row).await,
+            (_, RequestState::Cancelled) => {
+                Err(refused(format!("request {id} is cancelled, and cannot run again")))
+            }
+            (Action::Retry, _) => self.retry(id, row).await,
+            (Action::Allow { step, with_new_id }, _) => {
+                self.allow(id, &row, &step, with_new_id.then(Uuid::new_v4)).await?;
+                self.retry(id, row).await
+            }
+        }
+    }
+
+    async fn retry(&self, id: Uuid, row: RequestRow) -> Result<RequestInfo, Status> {
+        // The journal is gone when the run ends the request.
+        let info = self.with_details(row.clone()).await?;
+
+        let changed = self.store()?.make_due(row.position.record).await;
+        if !self.log_change(&row, "retry", changed)? {
+            return Err(not_open(id));
+        }
+        Ok(info)
+    }
+
+    async fn cancel(&self, id: Uuid, row: &RequestRow) -> Result<RequestInfo, Status> {
+        let changed = self.store()?.cancel(row.position.record, &self.name).await;
+        self.log_change(row, "cancel", changed)?;
+
+        // Only now is the list of steps final. Another operator can have been faster, and so can the handler.
+        let row = self.read_again(row).await.map_err(|status| status.with_executed(Executed::Unknown))?;
+        self.with_details(row.ok_or_else(|| not_open(id))?).await
+    }
+
+    /// Changes the journal while it holds the claim of the request, as a run would.
+    async fn allow(
+        &self,
+        id: Uuid,
+        row: &RequestRow,
+        step: &str,
+        new_id: Option<Uuid>,
+    ) -> Result<(), Status> {
+        let records = &self.calls.keyed.cache.records;
+        let name = RequestName::of_stored(&row.open.request);
+        let is_running = || refused(format!("a worker runs request {id} at this moment; look at it again"));
+
+        check_refused(id, row, step)?;
+        let claim = resume(records, name.key(), &row.open).ok_or_else(is_running)?;
+        let lease = claim.resolve_with(|| {}).await.map_err(|result| match result {
+            Err(status) if status.reason() == Reason::StoreUnavailable => status,
+            Err(_) => is_running(),
+            Ok(_) => not_open(id),
+        })?;
+
+        let allowed = async {
+            // A run can have ended before the claim.
+            check_refused(id, &self.read_again(row).await?.ok_or_else(|| not_open(id))?, step)?;
+
+            let written = inspection::allow_step(records, &lease, step, new_id).await;
+            if !matches!(written, Ok(false)) {
+                self.log(row, "allow", Some(step), written.is_ok());
+            }
+            written.map_err(|status| status.with_executed(Executed::Unknown))
+        };
+        let allowed = allowed.await;
+        lease.finish(Err(&continued_by_workers())).await;
+
+        if !allowed? {
+            return Err(refused(format!("step {step:?} of request {id} has no unanswered call any more")));
+        }
+        Ok(())
+    }
+
+    async fn find(&self, methods: String, id: Uuid) -> Result<Option<RequestRow>, Status> {
+        let mut rows =
+            self.select(&RequestQuery { id: Some(id), limit: NAMED_KEYS_MAX, ..self.query(methods) }).await?;
+        if rows.len() <= 1 {
+            return Ok(rows.pop());
+        }
+
+        let describe = |row| {
+            let RequestInfo { key, method, caller, .. } = self.to_info(row);
+            format!("{key} ({method}{})", caller.map(|name| format!(" of {name}")).unwrap_or_default())
+        };
+        let keys = Vec::from_iter(rows.into_iter().map(describe)).join(", ");
+        Err(invalid(format!(
+            "several requests have the id {id}; pass the key of one instead, such as {keys}"
+        )))
+    }
+
+    async fn read_again(&self, row: &RequestRow) -> Result<Option<RequestRow>, Status> {
+        // A caller can use the key of another request as its request id.
+        let id = Some(key_of(row.position.record));
+        let query = RequestQuery { id, limit: NAMED_KEYS_MAX, ..self.query(row.open.request.method.clone()) };
+
+        Ok(self.select(&query).await?.into_iter().find(|found| found.position.record == row.position.record))
+    }
+
+    fn query(&self, methods: String) -> RequestQuery {
+        let methods = (methods != ALL_METHODS).then_some(methods);
+        RequestQuery { cluster: self.calls.cluster_name().to_owned(), methods, ..RequestQuery::default() }
+    }
+
+    /// A server whose store cannot keep requests has none.
+    async fn select(&self, query: &RequestQuery) -> Result<Vec<RequestRow>, Status> {
+        let Ok(store) = self.store() else { return Ok(Vec::new()) };
+        store.list(query).await.map_err(|error| store_failed(&error, Executed::No))
+    }
+
+    fn store(&self) -> Result<&dyn DurableStore, Status> {
+        let store = self.calls.keyed.cache.records.durable_store();
+        store.ok_or_else(|| refused("the store of this server keeps no durable requests".to_owned()))
+    }
+
+    async fn with_details(&self, mut row: RequestRow) -> Result<RequestInfo, Status> {
+        let entries = match row.state {
+            RequestState::Cancelled => std::mem::take(&mut row.last_journal),
+            _ => inspection::read_entries(&self.calls.keyed.cache.records, row.position.record).await?,
+        };
+        let steps = inspection::describe_steps(RequestName::of_stored(&row.open.request).key(), &entries)?;
+
+        let shows_values = self.may_read_texts && !error_text::are_hidden();
+        let for_reader = |step: StepInfo| StepInfo {
+            id: if self.may_read_texts { step.id } else { None },
+            value: if shows_values { step.value } else { None },
+            ..step
+        };
+        let arguments = shows_values.then_some(std::mem::take(&mut row.open.request.arguments));
+        Ok(RequestInfo { arguments, steps: steps.into_iter().map(for_reader).collect(), ..self.to_info(row) })
+    }
+
+    fn to_info(&self, row: RequestRow) -> RequestInfo {
+        let RequestRow { position, open, state, stop, cancelled_by, .. } = row;
+        let private = |text: Option<String>| if self.may_read_texts { text } else { None };
+        let runs_again = matches!(state, RequestState::Waiting | RequestState::Refused);
+
+        RequestInfo {
+            key: key_of(position.record),
+            // With the id and guessed arguments, an anonymous caller gets the result of another one.
+            request_id: self.may_read_texts.then_some(open.request.request_id),
+            caller: private(open.request.caller().map(str::to_owned)),
+            method: open.request.method,
+            state,
+            age: open.history.age,
+            next_run_in: if runs_again { open.run_in } else { None },
+            failures: open.history.failures,
+            crashes: open.history.crashes,
+            step: stop.step,
+            error: private(stop.error),
+            cancelled_by: private(cancelled_by),
+            trace: private(open.request.trace.map(|trace| trace.to_string())),
+            arguments: None,
+            steps: Vec::new(),
+        }
+    }
+
+    /// Logs a change unless it has certainly not happened, and returns whether it has.
+    fn log_change(
+        &self,
+        row: &RequestRow,
+        action: &str,
+        result: Result<bool, StoreError>,
+    ) -> Result<bool, Status> {
+        if !matches!(result, Ok(false)) {
+            self.log(row, action, None, result.is_ok());
+        }
+        result.map_err(|error| store_failed(&error, Executed::Unknown))
+    }
+
+    /// These lines have the level of a warning, so that a usual filter keeps them.
+    fn log(&self, row: &RequestRow, action: &str, step: Option<&str>, is_confirmed: bool) {
+        let request = &row.open.request;
+        let verb = if is_confirmed { "has" } else { "may have" };
+
+        tracing::warn!(
+            target: Steps::LOG_TARGET,
+            operator = self.name,
+            action,
+            method = request.method,
+            caller = request.caller(),
+            request_id = %request.request_id,
+            step,
+            "an operator {verb} changed a durable request"
+        );
+    }
+}
+
+fn check_refused(id: Uuid, row: &RequestRow, step: &str) -> Result<(), Status> {
+    match row.stop.step.as_deref() {
+        Some(refused_step) if row.stop.is_refused && refused_step == step => Ok(()),
+        Some(other) if row.stop.is_refused => {
+            Err(refused(format!("the refused step of request {id} is {other:?}, and not {step:?}")))
+        }
+        _ => Err(refused(format!(
+            "the last run of request {id} was not refused at a step, so it needs no permission"
+        ))),
+    }
+}
+
+fn key_of(record: RecordId) -> Uuid {
+    Uuid::from_u128(record.to_bits())
+}
+
+fn format_position(position: ListPosition) -> String {
+    format!("{:x}.{:x}", position.opened_at.cast_unsigned(), position.record.to_bits())
+}
+
+fn parse_position(text: &str) -> Result<ListPosition, Status> {
+    let position = text.split_once('.').and_then(|(time, record)| {
+        let opened_at = u64::from_str_radix(time, 16).ok()?.cast_signed();
+        Some(ListPosition { opened_at, record: RecordId::from_bits(u128::from_str_radix(record, 16).ok()?) })
+    });
+    position.ok_or_else(|| {
+        invalid("`after` is no position; pass the one that the previous page has returned".to_owned())
+    })
+}
+
+fn not_open(id: Uuid) -> Status {
+    let message = format!(
+        "request {id} is not open: it has its result, has started no step, or belongs to another service"
+    );
+    Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
+}
+
+fn refused(message: String) -> Status {
+    Status::with_code(Code::FailedPrecondition, Reason::Unspecified, Executed::No, message)
+}
+
+fn invalid(message: String) -> Status {
+    Status::with_code(Code::InvalidArgument, Reason::Unspecified, Executed::No, message)
+}
+
+/// Only the log gets the error of a database, which can name hosts. A slow list does not make the store count as unhealthy.
+fn store_failed(error: &StoreError, executed: Executed) -> Status {
+    if let Some(suppressed) = warning_due("failed operator", "") {
+        tracing::warn!(%error, suppressed, "cannot read or change the open requests for an operator");
+    }
+    Status::new(
+        Reason::StoreUnavailable,
+        executed,
+        "the store of the requests has failed (the log of the server has the cause)",
+    )
+}
