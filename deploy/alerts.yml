@@ -133,6 +133,20 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has left requests unfinished after a step; its log has their ids and callers, which must retry them
 
+      - alert: RpcNetOpenRequestsOld
+        # Each worker counts the whole store, so a sum would be too high.
+        expr: max by (job, rpc_method) (rpc_open_requests_oldest_age_seconds{job=~"rpcnet.*"}) > 900
+        labels: { severity: warning }
+        annotations:
+          summary: A request to {{ $labels.rpc_method }} has been open for {{ $value | humanizeDuration }}; `rpcnet why` names its step
+
+      - alert: RpcNetRequestsNeedOperator
+        expr: max by (job, rpc_method) (rpc_open_requests_needing_operator{job=~"rpcnet.*"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The workers cannot finish {{ $value }} of the requests to {{ $labels.rpc_method }}; see `rpcnet requests list`
+
       - alert: RpcNetStoreAlmostFull
         # An idle store keeps expired records, which new calls replace.
         expr: >

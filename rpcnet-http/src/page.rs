@@ -18,7 +18,10 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use rpcnet::metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations};
+use rpcnet::{
+    metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations},
+    workspace::OpenSummary,
+};
 use rpcnet_cluster::{
     Health, NodeId, WorkerHealth,
     status::{Member, MemberState, QueueStatus, Severity, remove_replaced},
@@ -100,6 +103,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
         "server": server,
         "queues": table(&queues, queue_row),
         "store": store,
+        "requests": table(&open_requests(&process, insight), request_row),
         "quorum": quorum,
         "problems": table(&problems, Value::clone),
         "methods": table(&tree.methods, |row| json!(row)),
@@ -206,6 +210,34 @@ fn queue_row((method, queue): &(String, QueueStatus)) -> Value {
         "shed": queue.shed,
         "waits": queue.waits,
         "waitMicros": queue.wait_micros,
+    })
+}
+
+fn open_requests(process: &Process, insight: Insight) -> Vec<OpenSummary> {
+    let mut summaries =
+        process.server.get().map(|server| server.keyed_gauge().open_requests()).unwrap_or_default();
+    if insight != Insight::Full {
+        summaries.iter_mut().for_each(|summary| summary.error = None);
+    }
+    summaries
+}
+
+fn request_row(summary: &OpenSummary) -> Value {
+    let state = match summary {
+        OpenSummary { needing_operator: 1.., .. } => "needs operator",
+        OpenSummary { delayed: 1.., .. } => "delayed",
+        _ => "on time",
+    };
+    json!({
+        "name": summary.method,
+        "state": state,
+        "open": summary.open,
+        "delayed": summary.delayed,
+        "needingOperator": summary.needing_operator,
+        "oldestSeconds": summary.oldest_age.as_secs(),
+        "step": summary.step,
+        "atStep": summary.at_step,
+        "error": summary.error,
     })
 }
 

@@ -16,7 +16,7 @@ use rpcnet::{
     Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
     transport::tls::{Expiry, certificates_in_use},
-    workspace::text::Printable,
+    workspace::{OpenSummary, text::Printable},
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
@@ -72,6 +72,7 @@ pub(crate) async fn render(process: &Process) -> String {
         out.methods(&server.load().methods());
         out.store(server.keyed_gauge());
         out.records(server.keyed_gauge());
+        out.open_requests(&server.keyed_gauge().open_requests());
         out.single(
             "rpc_unfinished_runs_total",
             "runs of keyed methods that have ended without a result after a step with an effect",
@@ -121,6 +122,34 @@ impl Exposition {
             self.sample(format_args!("{name}_sum"), &labels, durations.sum.as_secs_f64());
             self.sample(format_args!("{name}_count"), &labels, count);
         }
+    }
+
+    fn open_requests(&mut self, summaries: &[OpenSummary]) {
+        if summaries.is_empty() {
+            return;
+        }
+
+        let mut gauge = |name, help, value: fn(&OpenSummary) -> u64| {
+            self.labelled(
+                name,
+                help,
+                "rpc_method",
+                summaries.iter().map(|summary| (&summary.method, value(summary))),
+            );
+        };
+        gauge(
+            "rpc_open_requests",
+            "durable requests that have started a step, and have no result",
+            |summary| summary.open,
+        );
+        gauge("rpc_open_requests_needing_operator", "open requests that are held or refused", |summary| {
+            summary.needing_operator
+        });
+        gauge(
+            "rpc_open_requests_oldest_age_seconds",
+            "the time since the first step of the oldest open request",
+            |summary| summary.oldest_age.as_secs(),
+        );
     }
 
     fn fallback_messages(&mut self) {

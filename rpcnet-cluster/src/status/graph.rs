@@ -8,13 +8,15 @@ use std::{
 
 use rpcnet::{
     metrics::OTHER_METHOD,
-    workspace::{service_of, text::Printable},
+    workspace::{OpenSummary, service_of, text::Printable},
 };
 use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
-    diagnosis::{ejected, failing_method, list_names, long_queue, store_problem, unfinished_requests},
+    diagnosis::{
+        ejected, failing_method, list_names, long_queue, open_requests, store_problem, unfinished_requests,
+    },
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -95,6 +97,8 @@ struct Method<'a> {
     callees: BTreeMap<String, Vec<(&'a str, CallSummary)>>,
     /// The ejected workers, each with one of the ejections and with the names of the workers that have ejected it.
     ejections: BTreeMap<&'a str, (&'a MethodEjection, BTreeSet<String>)>,
+    /// The workers that count delayed requests of the method. Their runs need no calls.
+    open_requests: Vec<(&'a str, &'a OpenSummary)>,
 }
 
 impl<'a> CallGraph<'a> {
@@ -123,6 +127,9 @@ impl<'a> CallGraph<'a> {
                     .entry(caller.clone())
                     .and_modify(|caller| caller.callees.entry(name).or_default().push((worker, calls)));
             }
+        }
+        for summary in status.open_requests.iter().filter(|summary| summary.delayed > 0) {
+            self.0.entry(summary.method.clone()).or_default().open_requests.push((worker, summary));
         }
         for (name, ejection) in &status.ejected {
             let ejections = &mut self.0.entry(ejection.method.clone()).or_default().ejections;
@@ -179,6 +186,7 @@ impl<'a> CallGraph<'a> {
         causes.extend(ejections);
         causes.extend(names.iter().find_map(|name| self.0[*name].store_warning(name)));
         causes.extend(names.iter().filter_map(|name| self.0[*name].unfinished_warning(name)));
+        causes.extend(names.iter().filter_map(|name| self.0[*name].open_requests_warning(name)));
 
         CallTree {
             methods: rows
@@ -325,6 +333,16 @@ impl Method<'_> {
         })
     }
 
+    /// Returns the largest count of one worker. Workers that share a store count the same requests.
+    fn open_requests_warning(&self, name: &str) -> Option<Cause> {
+        let (worker, summary) = self.open_requests.iter().max_by_key(|(_, summary)| summary.delayed)?;
+        Some(Cause {
+            method: name.to_owned(),
+            workers: vec![(*worker).to_owned()],
+            problem: open_requests(summary)?,
+        })
+    }
+
     /// Returns warnings, because the other workers serve the calls.
     fn ejected_workers(&self, name: &str) -> impl Iterator<Item = Cause> {
         self.ejections.iter().map(move |(worker, (ejection, clients))| {
@@ -364,7 +382,7 @@ impl Method<'_> {
         for (count, label) in [(self.queued as u64, "waiting"), (self.replayed_errors, "replayed errors")] {
             text.extend((count > 0).then(|| format!("; {label}: {count}")));
         }
-        if self.served.is_empty() {
+        if self.served.is_empty() && self.open_requests.is_empty() {
             text += "; no worker reports on it in `rpcnet/status`, so its own calls are unknown";
         }
         MethodRow {

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
 use rpcnet::{
     CallOptions, KeyedCallStats, ServerHandle, ServerLoad,
-    workspace::{ErrorSample, FullLimit},
+    workspace::{ErrorSample, FullLimit, OpenSummary},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 pub(crate) use self::problem_log::{ProblemLog, log_server_problems};
 pub use self::{
     calls::{CallCounts, CallSummary},
-    diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose, long_queue},
+    diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose, long_queue, rough_age},
     graph::{CallTree, Cause, MethodRow, MethodState, is_in},
     survey::{Reading, Survey},
 };
@@ -288,6 +288,9 @@ pub struct ServerStatus {
     /// The number of requests of each method that it has left unfinished in the last 10 min. Empty for releases before 0.2.4.
     #[serde(default)]
     pub unfinished: BTreeMap<String, usize>,
+    /// The open durable requests of its cluster in its store, by method. Empty for releases before 0.2.5.
+    #[serde(default)]
+    pub open_requests: Vec<OpenSummary>,
     /// The last errors by method. `None` if the reader may not read them, and for releases before 0.2.4.
     #[serde(default)]
     pub errors: Option<BTreeMap<String, Vec<ErrorSample>>>,
@@ -385,6 +388,11 @@ impl ServerStatus {
         let queues = QueueStatus::of(server.load());
         let patterns = |method: &String| Some((method.clone(), server.limit_patterns(method)?));
 
+        let mut open_requests = server.keyed_gauge().open_requests();
+        if !may_read_texts {
+            open_requests.iter_mut().for_each(|summary| summary.error = None);
+        }
+
         Self {
             methods: methods.collect(),
             calls,
@@ -400,6 +408,7 @@ impl ServerStatus {
                 .is_some_and(|health| health.error.is_some()),
             full_store: server.keyed_gauge().stats().and_then(FullStore::of),
             unfinished: server.keyed_gauge().unfinished_requests(),
+            open_requests,
             errors: may_read_texts.then(|| server.recent_errors()),
             full_limits: server.full_limits(may_read_texts),
             ..Self::without_server()

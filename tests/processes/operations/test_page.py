@@ -143,10 +143,13 @@ class LivePage(PageTest):
         update["members"]["rows"][0].update(name=label, tags={"zone": "eu-west-1a", label: label})
         update["problems"] = {"rows": [{"isError": True, "names": [label], "more": 0, "text": label, "fix": label}], "total": 1}
         update["methods"] = {"rows": [{"method": label, "depth": 0, "state": "cause", "text": label}], "total": 1}
+        waiting = {"open": 12000, "delayed": 11000, "needingOperator": 2, "oldestSeconds": 3600, "atStep": 9000}
+        update["requests"] = {"rows": [{"name": label, "state": "needs operator", "step": label, "error": label, **waiting}], "total": 1}
         body = f"data: {json.dumps(update)}\n\n"
         self.page.route("**/events", lambda route: route.fulfill(content_type="text/event-stream", body=body))
         self.page.reload()
         expect(self.page.locator("#partition .bad")).to_have_text(f"Unreachable side: 1 node{label}")
+        expect(self.page.locator('#requests .bad [data-column="Most wait for"]')).to_have_text(f"{label} (9,000){label}")
         # The stream of events has ended.
         expect(self.page.locator("#offline")).to_be_visible()
         self.check_layouts("partition")

@@ -4,8 +4,10 @@ mod backlog;
 mod callers;
 mod changes;
 mod errors;
+mod operator;
 mod outages;
 mod steps;
+mod visibility;
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 

@@ -1,6 +1,7 @@
 //! Finds the reasons why a worker gets no calls or fails them. Each caller passes the evidence that it has.
 
 mod connection;
+mod requests;
 mod server;
 pub(super) mod states;
 
@@ -8,8 +9,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-pub use self::server::long_queue;
-pub(super) use self::server::{failing_method, store_problem, unfinished_requests};
+pub use self::{requests::rough_age, server::long_queue};
+pub(super) use self::{
+    requests::{open_requests, unfinished_requests},
+    server::{failing_method, store_problem},
+};
 use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
 use crate::{
     base::{DRAINING_TAG, LEAVING_TAG, NOT_READY_TAG},

@@ -11,6 +11,7 @@ use rpcnet::{
 
 use super::{
     CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names,
+    requests::{open_requests, unfinished_requests},
     states::{certificate_problem, full_limit},
 };
 use crate::status::{FullStore, LostQuorum};
@@ -62,6 +63,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         problems.extend(server.lost_quorum.map(LostQuorum::problem));
         problems.extend(store_problem(server));
         problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
+        problems.extend(server.open_requests.iter().filter_map(open_requests));
         problems.extend(certificate_problem(server));
     }
     problems
@@ -101,18 +103,6 @@ pub(in crate::status) fn store_problem(server: &ServerStatus) -> Option<Problem>
         oldest_response_seconds.max(&1)
     );
     Some(Problem::warning("full_store", text, FULL_STORE_FIX))
-}
-
-pub(in crate::status) fn unfinished_requests(method: &str, count: usize) -> Problem {
-    let requests = if count == 1 { "request" } else { "requests" };
-    Problem::warning(
-        "unfinished_requests",
-        format!(
-            "has left {count} {requests} to {method} unfinished in the last 10 min, after a step with an effect"
-        ),
-        "let their original callers retry them, unless another worker has finished them; its log has each caller and id under \
-         `rpcnet::steps`. Do not send them yourself: the same id from another identity is a new request, whose steps run again",
-    )
 }
 
 fn probe_problem(evidence: &Evidence) -> Option<Problem> {
