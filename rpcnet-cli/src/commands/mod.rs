@@ -6,6 +6,7 @@ mod describe;
 mod generate;
 mod members;
 mod new;
+mod requests;
 mod schema;
 mod secrets;
 mod services;
@@ -39,7 +40,13 @@ pub(crate) fn command() -> Command {
         .after_help(EXAMPLES)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([new::command(), members::command(), why::command(), top::command()])
+        .subcommands([
+            new::command(),
+            members::command(),
+            why::command(),
+            top::command(),
+            requests::command(),
+        ])
         .subcommands([services::command(), describe::command(), call::command(), bench::command()])
         .subcommands([secrets::command(), schema::command(), generate::command(), completions])
 }
@@ -52,6 +59,7 @@ pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         "members" => members::run(arguments).await,
         "why" => why::run(arguments).await,
         "top" => top::run(arguments).await,
+        "requests" => requests::run(arguments).await,
         "services" => services::run(arguments).await,
         "describe" => describe::run(arguments).await,
         "call" => call::run(arguments).await,

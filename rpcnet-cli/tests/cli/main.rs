@@ -10,6 +10,7 @@ mod inspect;
 mod load;
 mod new;
 mod node;
+mod requests;
 mod revoke;
 mod schema;
 mod secrets;

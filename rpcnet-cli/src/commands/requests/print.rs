@@ -1,0 +1,207 @@
+//! Prints requests, for people and as JSON.
+
+use std::time::Duration;
+
+use rpcnet::requests::{RequestInfo, RequestState, StepInfo, StepState};
+use rpcnet_cluster::status::rough_age;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use crate::output::{self, Table, Text, Tone, plain, units};
+
+/// The number of characters of an error in a list, and of the value of a step.
+const CELL_CHARS_MAX: usize = 100;
+
+const HIDDEN_NOTE: &str =
+    "ids, callers, arguments and errors are hidden: allow this identity `rpcnet/*` on the workers";
+
+/// A request for scripts. Its arguments and values are JSON instead of text, and keep their digits.
+#[derive(Serialize)]
+pub(super) struct JsonRequest<'a> {
+    request_id: Option<Uuid>,
+    key: Uuid,
+    method: &'a str,
+    caller: Option<&'a str>,
+    state: RequestState,
+    age_seconds: f64,
+    next_run_in_seconds: Option<f64>,
+    failures: u32,
+    crashes: u32,
+    step: Option<&'a str>,
+    error: Option<&'a str>,
+    cancelled_by: Option<&'a str>,
+    trace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    arguments: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    steps: Vec<JsonStep<'a>>,
+}
+
+#[derive(Serialize)]
+struct JsonStep<'a> {
+    name: &'a str,
+    id: Option<Uuid>,
+    state: StepState,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a RawValue>,
+}
+
+impl<'a> JsonRequest<'a> {
+    pub(super) fn of(request: &'a RequestInfo) -> Self {
+        let raw = |json: &'a Option<String>| serde_json::from_str(json.as_deref()?).ok();
+        let seconds = |duration: Duration| duration.as_millis() as f64 / 1e3;
+        let to_step = |step: &'a StepInfo| JsonStep {
+            name: &step.name,
+            id: step.id,
+            state: step.state,
+            value: raw(&step.value),
+        };
+
+        Self {
+            request_id: request.request_id,
+            key: request.key,
+            method: &request.method,
+            caller: request.caller.as_deref(),
+            state: request.state,
+            age_seconds: seconds(request.age),
+            next_run_in_seconds: request.next_run_in.map(seconds),
+            failures: request.failures,
+            crashes: request.crashes,
+            step: request.step.as_deref(),
+            error: request.error.as_deref(),
+            cancelled_by: request.cancelled_by.as_deref(),
+            trace: request.trace.as_deref(),
+            arguments: raw(&request.arguments),
+            steps: request.steps.iter().map(to_step).collect(),
+        }
+    }
+}
+
+pub(super) fn table(requests: &[RequestInfo]) {
+    if requests.is_empty() {
+        return output::note("no request matches");
+    }
+
+    let mut table =
+        Table::new(&["ID", "METHOD", "CALLER", "STATE", ">AGE", ">FAILURES", ">NEXT RUN", "STEP", "ERROR"]);
+    for request in requests {
+        table.add([
+            plain(id_of(request)),
+            plain(&request.method),
+            plain(request.caller.as_deref().unwrap_or("-")),
+            state_of(request),
+            plain(rough_age(request.age)),
+            plain(request.failures),
+            plain(request.next_run_in.map_or_else(|| "-".to_owned(), rough_age)),
+            plain(request.step.as_deref().unwrap_or("-")),
+            Tone::Faint.text(shorten(request.error.as_deref().unwrap_or_default())),
+        ]);
+    }
+    table.print("");
+
+    if requests.iter().any(|request| request.request_id.is_none()) {
+        output::note(format_args!("the first column has keys, because {HIDDEN_NOTE}"));
+    }
+}
+
+pub(super) fn details(request: &RequestInfo) {
+    let is_hidden = request.request_id.is_none();
+    let caller = request.caller.as_deref().or((!is_hidden).then_some("anonymous"));
+    let next_run = request.next_run_in.map(|time| format!("in {}", rough_age(time)));
+    let runs = format!("{} failed, {} crashed in a row", request.failures, request.crashes);
+
+    let fields = [
+        ("request id", request.request_id.map(plain)),
+        ("key", Some(plain(request.key))),
+        ("method", Some(plain(&request.method))),
+        ("caller", caller.map(plain)),
+        ("arguments", request.arguments.as_ref().map(plain)),
+        ("trace", request.trace.as_ref().map(plain)),
+        ("state", Some(state_of(request))),
+        ("cancelled by", request.cancelled_by.as_ref().map(plain)),
+        ("age", Some(plain(rough_age(request.age)))),
+        ("runs", Some(plain(runs))),
+        ("next run", next_run.map(plain)),
+        ("stopped at", request.step.as_ref().map(plain)),
+        ("last error", request.error.as_ref().map(plain)),
+    ];
+    for (name, text) in fields {
+        if let Some(text) = text {
+            output::line([Tone::Faint.text(format_args!("{name:<14}")), text]);
+        }
+    }
+
+    output::blank_line();
+    steps(&request.steps);
+
+    if is_hidden {
+        output::note(HIDDEN_NOTE);
+    }
+    advice(request).into_iter().for_each(output::note);
+}
+
+fn steps(steps: &[StepInfo]) {
+    let mut table = Table::new(&["STEP", "STATE", "ID", "VALUE"]);
+    for step in steps {
+        let state = match step.state {
+            StepState::Done => Tone::Good.text("done"),
+            StepState::Failed => plain("failed"),
+            StepState::Unanswered => Tone::Warning.text("unanswered"),
+            StepState::Started => Tone::Warning.text("started"),
+            _ => plain("unknown"),
+        };
+        let id = step.id.map(|id| id.to_string()).unwrap_or_default();
+        table.add([
+            plain(&step.name),
+            state,
+            plain(id),
+            plain(shorten(step.value.as_deref().unwrap_or_default())),
+        ]);
+    }
+    table.print("");
+}
+
+fn advice(request: &RequestInfo) -> Option<String> {
+    let id = id_of(request);
+    let in_doubt =
+        request.steps.iter().filter(|step| !matches!(step.state, StepState::Done | StepState::Failed));
+    let in_doubt = Vec::from_iter(in_doubt.map(|step| format!("{:?}", step.name)));
+
+    match request.state {
+        // The name of the step comes from the network, and must not be in a line that an operator pastes into a shell.
+        RequestState::Refused => Some(format!(
+            "the step at which it has stopped may have run, and its service cannot tell. Look for the step's id in the data of that service.\n\
+             If it has not taken effect: rpcnet requests retry {id} --allow STEP\n\
+             If the service refuses it again, add --new-id. If it has taken effect, cancel the request, and complete or undo it yourself."
+        )),
+        RequestState::Held => {
+            Some(format!("no worker runs it; remove the cause, and then: rpcnet requests retry {id}"))
+        }
+        RequestState::Cancelled if !in_doubt.is_empty() => Some(format!(
+            "a step without a value may have taken effect, or still be running: check {} before you undo the request",
+            units::list(in_doubt)
+        )),
+        _ => None,
+    }
+}
+
+fn id_of(request: &RequestInfo) -> Uuid {
+    request.request_id.unwrap_or(request.key)
+}
+
+fn state_of(request: &RequestInfo) -> Text {
+    let tone = match request.state {
+        RequestState::Refused | RequestState::Held => Tone::Bad,
+        RequestState::Waiting => Tone::Warning,
+        _ => Tone::Plain,
+    };
+    tone.text(request.state.as_str())
+}
+
+fn shorten(text: &str) -> String {
+    match text.char_indices().nth(CELL_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,152 @@
+//! `rpcnet requests`, against workers that each have a store in memory.
+
+use rpcnet::prelude::*;
+use rpcnet_app::App;
+use serde_json::Value;
+
+use crate::test_cluster::{Output, TestCluster, rpcnet};
+
+const CALLER: &str = "spiffe://prod/clients/*";
+
+/// A text that would clear the screen.
+const HOSTILE: &str = "\u{1b}[2J\u{202e}";
+
+#[rpc_trait]
+trait Jobs {
+    #[rpc(durable)]
+    async fn translate(&self, ctx: Context, request_id: Uuid, text: String) -> rpcnet::Result<u128>;
+}
+
+impl Jobs for () {
+    async fn translate(&self, ctx: Context, _: Uuid, text: String) -> rpcnet::Result<u128> {
+        let debit = ctx.run_step("debit", |_| async { rpcnet::Result::<_>::Ok(u128::MAX) }).await?;
+        ctx.run_step("deliver", |_| async { Err::<(), _>(format!("no translator for {text}")) }).await?;
+        Ok(debit)
+    }
+}
+
+/// Runs a worker that opens the jobs in `TEST_JOBS`.
+pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
+    if kind == " with hidden texts" {
+        rpcnet::hide_error_texts();
+    }
+    let app = App::from_env().unwrap().bind().await.unwrap();
+    let (gossip, rpc) = (app.node().local_addr(), app.server().unwrap().local_addr());
+
+    let security = rpcnet_cluster::Security::from_file(std::env::var("RPCNET_SECURITY").unwrap()).unwrap();
+    let channel = Channel::builder(&rpc).transport(security.tls()).connect_lazy();
+    let open_jobs = async move {
+        let jobs = JobsClient::new(channel);
+        for number in std::env::var("TEST_JOBS").unwrap().split(' ') {
+            jobs.translate(id(number).parse().unwrap(), format!("Welsh{HOSTILE}")).await.unwrap_err();
+        }
+        println!("\nlistening {gossip} {rpc}");
+    };
+
+    let mut app = app.service(JobsServer::new(())).allow("*", ["spiffe://prod/*"]).task(open_jobs);
+    if kind != " without rights" {
+        app = app.allow("rpcnet/*", [CALLER]).allow("rpcnet/change_request", [CALLER]);
+    }
+    app.run_until(stop).await.unwrap();
+}
+
+fn id(number: &str) -> String {
+    format!("00000000-0000-0000-0000-{number:0>12}")
+}
+
+fn start(cluster: &mut TestCluster, label: &str, kind: &str, jobs: &str) -> crate::test_cluster::TestNode {
+    cluster.start_with(label, kind, |command| command.env("TEST_JOBS", jobs))
+}
+
+#[test]
+fn lists_shows_retries_and_cancels_a_job() {
+    let mut cluster = TestCluster::new();
+    let _worker = start(&mut cluster, "jobs-1", "jobs", "1 2");
+    let first = &*id("1");
+
+    cluster
+        .run(&["requests", "list"])
+        .expect(0, &[first, &id("2"), "Jobs/translate", "deliver", "no translator for Welsh"]);
+    cluster.run(&["requests", "list", "--older-than", "1h"]).expect(0, &["no request matches"]);
+    cluster
+        .run(&["requests", "show", first])
+        .expect(0, &["spiffe://prod/workers/", r#"{"text":"Welsh"#, "debit", "last error"]);
+    cluster.wait_for(&["why", "Jobs"], &[r#"2 wait for step "deliver": no translator for Welsh"#]);
+
+    let shown = cluster.run(&["requests", "show", first, "--json"]);
+    shown.expect(0, &[&format!(r#""state":"done","value":{}"#, u128::MAX)]);
+    assert_eq!(shown.json()["arguments"]["text"], format!("Welsh{HOSTILE}"));
+
+    cluster.run(&["requests", "retry", first]).expect(0, &["runs again now"]);
+    cluster.run(&["requests", "retry", first, "--allow", "debit"]).expect(2, &["needs no permission"]);
+    cluster.run(&["requests", "cancel", first]).expect(0, &["nothing was undone", r#"check "deliver""#]);
+
+    cluster.run(&["requests", "retry", "--all", "--step", "deliver"]).expect(0, &["retried 1 request\n"]);
+    cluster.run(&["requests", "list", "--state", "Cancelled"]).expect(0, &[first]);
+    cluster.run(&["requests", "cancel", &id("3"), "--json"]).expect(2, &["is not open", r#"{"failure":"#]);
+    cluster.run(&["requests", "list", "--method", "Job"]).expect(0, &["no worker serves `Job`"]);
+    cluster.run(&["requests", "list", "--after", "page 2"]).expect(2, &["no position"]);
+}
+
+#[test]
+fn pages_cover_all_stores_and_an_id_in_two_of_them_needs_a_key() {
+    let mut cluster = TestCluster::new();
+    let _workers =
+        [("jobs-1", "1 2"), ("jobs-2", "2 3")].map(|(label, jobs)| start(&mut cluster, label, "jobs", jobs));
+    cluster.wait_for(&["requests", "list"], &[&id("3")]);
+
+    for (limit, expected_sizes) in [("1", &[1, 1, 1, 1][..]), ("2", &[2, 2]), ("3", &[3, 1]), ("4", &[4])] {
+        let (mut sizes, mut ids, mut after) = (Vec::new(), Vec::new(), Value::Null);
+        while sizes.is_empty() || !after.is_null() {
+            let mut command = cluster.command(&["requests", "list", "--json", "--limit", limit]);
+            let page =
+                Output::of(command.args(after.as_str().map(|position| format!("--after={position}")))).json();
+
+            let requests = page["requests"].as_array().unwrap();
+            sizes.push(requests.len());
+            ids.extend(requests.iter().map(|request| request["request_id"].as_str().unwrap().to_owned()));
+            after = page["next"].clone();
+        }
+
+        ids.sort();
+        assert_eq!((&*sizes, ids), (expected_sizes, ["1", "2", "2", "3"].map(id).to_vec()));
+    }
+    cluster.run(&["requests", "cancel", &id("2")]).expect(2, &["several requests", "pass the key"]);
+}
+
+#[test]
+fn arguments_follow_the_rule_for_error_texts_and_a_change_needs_its_right() {
+    for (kind, status, text) in
+        [("jobs without rights", 2, "rpcnet/change_request"), ("jobs with hidden texts", 0, "cancelled")]
+    {
+        let mut cluster = TestCluster::new();
+        let _worker = start(&mut cluster, "jobs-1", kind, "1");
+
+        for command in [&["requests", "show", &id("1")][..], &["requests", "list"]] {
+            let output = cluster.run(command);
+            output.expect(0, &["Jobs/translate", "deliver"]);
+            assert!(
+                !output.stdout.contains("Welsh") && !output.stdout.contains(&u128::MAX.to_string()),
+                "{output:?}"
+            );
+        }
+        cluster.run(&["requests", "cancel", &id("1")]).expect(status, &[text]);
+    }
+}
+
+#[test]
+fn rejects_arguments_that_could_change_the_wrong_requests() {
+    let first = &*id("1");
+    for (arguments, text) in [
+        (&["cancel", "42"][..], "not a UUID"),
+        (&["cancel"], "<ID>"),
+        (&["retry"], "<ID|--all>"),
+        (&["retry", "--all", "--allow", "debit"], "cannot be used with"),
+        (&["retry", first, "--state", "held"], "cannot be used with"),
+        (&["retry", first, "--new-id"], "--allow"),
+        (&["retry", "--all", "--new-id"], "cannot be used with"),
+        (&["list", "--limit", "0"], "1..=1000"),
+    ] {
+        Output::of(rpcnet(&["requests"]).args(arguments)).expect(2, &[text]);
+    }
+}
