@@ -23,8 +23,10 @@ pub(crate) fn bytea(bytes: Option<&[u8]>) -> String {
 }
 
 /// Returns an expression of the type `text`. Hexadecimal digits need no escaping, whatever the settings of the server are.
+///
+/// The result of `convert_from` has the collation "C", with which a comparison cannot use the index of a column.
 pub(crate) fn text(text: &str) -> String {
-    format!("convert_from({}, 'UTF8')", bytea(Some(text.as_bytes())))
+    format!("(convert_from({}, 'UTF8') COLLATE \"default\")", bytea(Some(text.as_bytes())))
 }
 
 /// Returns a positive `bigint` from the operating system, because processes that seed their generator alike need different ones.

@@ -33,27 +33,23 @@ CREATE FUNCTION rpcnet.arguments_id(p_id uuid) RETURNS uuid LANGUAGE sql IMMUTAB
     SELECT encode(substr(sha256(uuid_send(p_id)), 1, 16), 'hex')::uuid
 $$;
 
+-- Returns whether a pinned record has a response, or has passed its window without a step. A cancelled request keeps its pin and its row
+-- for as long as its response is kept. As a function, it looks up one request: in a query, PostgreSQL could read them all.
+CREATE FUNCTION rpcnet.may_unpin(r rpcnet.records, p_kept_min interval) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN r.state = 'responded'
+        THEN r.ends_at + greatest(r.kept_for, p_kept_min) <= clock_timestamp()
+            OR NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id AND q.cancelled_by IS NOT NULL)
+        ELSE NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id) AND rpcnet.end_of(r) + r.kept_for <= clock_timestamp() END
+$$;
+
 -- The claim of a durable request pins its record: it sets check_at to 1000 years ahead, so that rpcnet.expire of no release looks at
--- it. This function unpins those records of p_ids that have a response, or have passed their window without a step. It also deletes
--- their requests, and returns their number. A cancelled request stays for as long as its response is kept.
+-- it. This function unpins those records of p_ids that may lose their pin. It also deletes their requests, and returns their number.
 CREATE FUNCTION rpcnet.unpin(p_ids uuid[], p_kept_min interval) RETURNS integer
 LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET lock_timeout = '500ms' AS $$
 DECLARE
     v_ended uuid[];
 BEGIN
-    v_ended := ARRAY(
-        SELECT id FROM rpcnet.records r WHERE id = ANY (p_ids) AND (state = 'responded'
-            OR NOT EXISTS (SELECT FROM rpcnet.requests q WHERE q.id = r.id) AND rpcnet.end_of(r) + kept_for <= clock_timestamp())
-        AND NOT EXISTS (SELECT FROM rpcnet.requests q
-            WHERE q.id = r.id AND q.cancelled_by IS NOT NULL AND r.ends_at + greatest(kept_for, p_kept_min) > clock_timestamp())
-        FOR UPDATE SKIP LOCKED
-    );
-
-    -- A first step can have opened a request just before the lock, and a cancel can have ended one. Only a new statement sees that.
-    v_ended := ARRAY(
-        SELECT id FROM rpcnet.records r LEFT JOIN rpcnet.requests q USING (id) WHERE id = ANY (v_ended) AND (q.method IS NULL
-            OR state = 'responded' AND (cancelled_by IS NULL OR ends_at + greatest(kept_for, p_kept_min) <= clock_timestamp()))
-    );
+    v_ended := ARRAY(SELECT id FROM rpcnet.records r WHERE id = ANY (p_ids) AND rpcnet.may_unpin(r, p_kept_min) FOR UPDATE SKIP LOCKED);
 
     -- A copy of many large arguments would exceed the timeout of its transaction each time. The others wait for the next call.
     v_ended := ARRAY(
@@ -63,9 +59,13 @@ BEGIN
         ) sized WHERE bytes <= 4 << 20
     );
 
-    UPDATE rpcnet.records r SET check_at = clock_timestamp(),
-        kept_for = CASE WHEN state = 'responded' THEN greatest(kept_for, p_kept_min) ELSE kept_for END
-        WHERE id = ANY (v_ended);
+    -- A first step or a cancel can have changed a request just before the lock, and only a new statement sees that.
+    WITH unpinned AS (
+        UPDATE rpcnet.records r SET check_at = clock_timestamp(),
+            kept_for = CASE WHEN state = 'responded' THEN greatest(kept_for, p_kept_min) ELSE kept_for END
+        WHERE id = ANY (v_ended) AND rpcnet.may_unpin(r, p_kept_min)
+        RETURNING id
+    ) SELECT array_agg(id) INTO v_ended FROM unpinned;
 
     WITH ended AS (DELETE FROM rpcnet.requests WHERE id = ANY (v_ended) RETURNING id, arguments)
     INSERT INTO rpcnet.records
@@ -77,9 +77,9 @@ BEGIN
 END $$;
 
 -- Looks at the next p_rows_max pins after p_after, in Unix microseconds, and unpins the ended ones. Returns where to continue, which is
--- 0 after the last pin. So each call has the same cost, however many requests are open.
+-- 0 after the last pin. So each call has the same cost, however many requests are open. A bitmap scan would sort all pins.
 CREATE FUNCTION rpcnet.sweep_pins(p_after bigint, p_rows_max integer, p_kept_min interval, OUT next_after bigint, OUT unpinned integer)
-LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
     v_after timestamptz := greatest(to_timestamp(p_after / 1000000.0), now() + interval '900 years');
     v_ids uuid[];
