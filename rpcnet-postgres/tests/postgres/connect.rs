@@ -1,15 +1,13 @@
 //! Opening the store: URLs, settings, rights, TLS and PgBouncer.
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{fs, time::Duration};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rpcnet::store::RecordStore;
 use rpcnet_cluster::lease::Leases;
 use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
 
-use crate::{bank::*, log::TestLog};
-
-const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
+use crate::{bank::*, bouncer::Bouncer, log::TestLog};
 
 async fn connect_error(url: &str, settings: PostgresSettings) -> String {
     let error = PostgresStore::connect(url, settings).await.unwrap_err();
@@ -303,44 +301,19 @@ async fn tls_verifies_the_certificate_and_the_host_name() {
     }
 }
 
-/// Ends PgBouncer with the test.
-struct Bouncer(std::process::Child);
-
-impl Drop for Bouncer {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test]
 #[ignore = "needs PostgreSQL and PgBouncer"]
 async fn the_store_and_the_leases_work_through_pgbouncer_in_transaction_mode() {
-    assert!(fs::exists(PGBOUNCER).unwrap(), "install the package `pgbouncer`");
     let postgres = start_postgres();
-    let folder = postgres.socket_folder();
+    let bouncer = Bouncer::start(&postgres).await;
 
-    // Two connections in turn: each transaction gets another session than the one before.
-    let configuration = format!(
-        "[databases]\npostgres = host={0} user=postgres\n[pgbouncer]\nunix_socket_dir = {0}\nlisten_port = 6432\nauth_type = any\n\
-         pool_mode = transaction\ndefault_pool_size = 2\nmin_pool_size = 2\nserver_round_robin = 1\n",
-        folder.display()
-    );
-    fs::write(folder.join("pgbouncer.ini"), configuration).unwrap();
-    let mut bouncer =
-        Bouncer(postgres.unprivileged(PGBOUNCER).arg("pgbouncer.ini").stderr(Stdio::null()).spawn().unwrap());
-    while tokio::net::UnixStream::connect(folder.join(".s.PGSQL.6432")).await.is_err() {
-        assert!(bouncer.0.try_wait().unwrap().is_none(), "PgBouncer did not start");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-
-    let url = format!("{}&port=6432", postgres.url());
-    let mut servers = [TestServer::start(&url).await, TestServer::start(&url).await];
+    let url = bouncer.url();
+    let mut servers = [TestServer::start(url).await, TestServer::start(url).await];
     for id in 1..10 {
         servers[0].start_cheque(id).await.finish(Ok(7)).await.unwrap();
         assert_eq!(servers[1].repeat_cheque(id).await.unwrap(), 7);
     }
 
-    let leases = Leases::new(PostgresLeases::connect(&url).await.unwrap()).duration(PATIENCE);
+    let leases = Leases::new(PostgresLeases::connect(url).await.unwrap()).duration(PATIENCE);
     assert!(leases.run_while_held("report", async |lease| lease.is_held()).await.unwrap());
 }

@@ -5,6 +5,7 @@
 
 mod bank;
 mod batches;
+mod bouncer;
 mod commit;
 mod connect;
 mod durable;
@@ -20,6 +21,8 @@ mod proxy;
 mod queues;
 mod records;
 mod releases;
+mod runner;
+mod runner_cost;
 
 // The modules of the fixtures are also compiled inside of `rpcnet`, so they refer to it as `crate`.
 use rpcnet::*;
