@@ -4,6 +4,7 @@ mod backlog;
 mod callers;
 mod changes;
 mod errors;
+mod gateways;
 mod operator;
 mod outages;
 mod steps;
@@ -129,7 +130,7 @@ struct Shop {
     store: TestStore,
     checkouts: Vec<TestApp>,
     client: ResilientClient,
-    _backend: TestApp,
+    backend: TestApp,
 }
 
 impl Shop {
@@ -143,7 +144,7 @@ impl Shop {
         let web = cluster.app("web").start(|settings| Box::pin(settings.join())).await.unwrap();
 
         let store = TestStore::new("checkout");
-        Self { cluster, services, store, checkouts: Vec::new(), client: web.client(), _backend: backend }
+        Self { cluster, services, store, checkouts: Vec::new(), client: web.client(), backend }
     }
 
     /// Starts a shop whose warehouse is down, and places an order that stays open.

@@ -28,7 +28,7 @@ impl Shop {
             cluster.app("web").identity(CUSTOMER).start(|settings| Box::pin(settings.join())).await.unwrap();
 
         let store = TestStore::new("checkout");
-        Self { cluster, services, store, checkouts: Vec::new(), client: web.client(), _backend: backend }
+        Self { cluster, services, store, checkouts: Vec::new(), client: web.client(), backend }
     }
 
     /// Starts a shop whose order of 5 cents waits for the warehouse.
