@@ -3,27 +3,18 @@
 //! Each *phase* replaces half of the workers. The deployment then finishes orders of each earlier phase, opens orders for each later
 //! one, and repeats finished ones.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use rpcnet::Result;
 use rpcnet_postgres::test_server::TestPostgres;
-use rpcnet_tests::{process::ChildProcess, rolling::NodeProcess, secrets::write_secrets};
+use rpcnet_tests::process::ChildProcess;
 use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::{
-    app::{APP_ARG, ledger::Ledger},
+    apps::{Apps, CHECKOUTS, CURRENT, WEB},
     history::History,
 };
-
-const CURRENT: &str = "current";
-
-const WEB: &str = "web";
-const CHECKOUTS: [&str; 2] = ["checkout-1", "checkout-2"];
 
 /// Checkout changes before its services in one half, and after them in the other.
 const HALVES: [&[&str]; 2] =
@@ -55,18 +46,9 @@ pub(crate) fn roll_with_postgres(release: &str, released_program: &Path) -> Resu
 }
 
 fn roll_forward_and_back(release: &str, released_program: &Path, store: &str, store_url: &str) -> Result<()> {
-    let folder = TempDir::new()?;
-    write_secrets(folder.path())?;
+    let apps = Apps::new(release, released_program, store_url)?;
 
-    let mut deployment = AppDeployment {
-        release,
-        programs: [(release, released_program.into()), (CURRENT, std::env::current_exe()?)].into(),
-        store_url,
-        ledger: Ledger { folder: folder.path().into() },
-        processes: BTreeMap::new(),
-        held_orders: Vec::new(),
-        replays: 0,
-    };
+    let mut deployment = AppDeployment { release, apps, held_orders: Vec::new(), replays: 0 };
     let summary = deployment.roll().and_then(|()| deployment.check_all_orders());
     let summary = summary.map_err(|error| format!("apps of {release} with {store}: {error}"))?;
 
@@ -76,11 +58,7 @@ fn roll_forward_and_back(release: &str, released_program: &Path, store: &str, st
 
 struct AppDeployment<'a> {
     release: &'a str,
-    /// The program of each version.
-    programs: BTreeMap<&'a str, PathBuf>,
-    store_url: &'a str,
-    ledger: Ledger,
-    processes: BTreeMap<&'static str, NodeProcess>,
+    apps: Apps<'a>,
     held_orders: Vec<HeldOrder>,
     replays: usize,
 }
@@ -98,58 +76,26 @@ struct HeldOrder {
 impl AppDeployment<'_> {
     fn roll(&mut self) -> Result<()> {
         for label in HALVES.concat() {
-            self.start(label, self.release)?;
+            self.apps.start(label, self.release)?;
         }
         self.place_orders(0)?;
 
         for phase in 1..=LAST_PHASE {
             let version = if phase <= HALVES.len() { CURRENT } else { self.release };
             for label in HALVES[(phase - 1) % HALVES.len()] {
-                self.stop(label)?;
-                self.start(label, version)?;
+                self.apps.stop(label)?;
+                self.apps.start(label, version)?;
             }
             self.place_orders(phase)?;
         }
-
-        // The last orders still need the workers.
-        self.stop(WEB)?;
-        let workers = std::mem::take(&mut self.processes).into_values();
-        crate::run_together(workers.map(|worker| || worker.stop().map(drop)))
-    }
-
-    fn start(&mut self, label: &'static str, version: &str) -> Result<()> {
-        let folder = self.ledger.folder.to_string_lossy();
-        let role = if label == WEB { "client" } else { "worker" };
-        let seeds = Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address));
-
-        let arguments = [
-            "-i",
-            &format!("RPCNET_LABEL={label}"),
-            &format!("RPCNET_TAGS=name={label}"),
-            &format!("RPCNET_SEEDS={}", seeds.join(",")),
-            &format!("RPCNET_SECURITY={folder}/{role}/security.toml"),
-            &format!("RPCNET_STORE={}", self.store_url),
-            &format!("RUST_LOG={}", std::env::var("RUST_LOG").as_deref().unwrap_or("error")),
-            &self.programs[version].to_string_lossy(),
-            APP_ARG,
-            &folder,
-            version,
-        ];
-        let process = NodeProcess::start(Path::new("env"), arguments.into_iter())?;
-
-        self.processes.insert(label, process);
-        Ok(())
-    }
-
-    fn stop(&mut self, label: &str) -> Result<()> {
-        self.processes.remove(label).expect("all apps were started").stop().map(drop)
+        self.apps.stop_all()
     }
 
     fn place_orders(&mut self, phase: usize) -> Result<()> {
         let calls = [self.prepare_retries(phase)?, self.hold_new_orders(phase)?].concat();
-        self.call(&calls)?;
+        self.apps.call(&calls)?;
 
-        let histories = History::read_all(&self.ledger)?;
+        let histories = History::read_all(&self.apps.ledger)?;
         for HeldOrder { id, due_phase, .. } in &self.held_orders {
             let history = histories.get(id).ok_or_else(|| format!("order {id} has not run"))?;
             let (expected, is_correct) = if *due_phase > phase {
@@ -170,7 +116,7 @@ impl AppDeployment<'_> {
         let mut calls = Vec::new();
         for order in &self.held_orders {
             if order.due_phase == phase {
-                fs::remove_file(self.ledger.hold_file(order.id))?;
+                fs::remove_file(self.apps.ledger.hold_file(order.id))?;
             }
             if order.due_phase <= phase || order.is_retried_early {
                 calls.push((order.id, order.checkout));
@@ -187,7 +133,7 @@ impl AppDeployment<'_> {
         for due_phase in phase + 1..=LAST_PHASE {
             for (opened_at, checkout, is_retried_early) in [(first, second, true), (second, first, false)] {
                 let id = Uuid::new_v4();
-                fs::write(self.ledger.hold_file(id), "")?;
+                fs::write(self.apps.ledger.hold_file(id), "")?;
 
                 self.held_orders.push(HeldOrder { id, due_phase, checkout, is_retried_early });
                 calls.push((id, opened_at));
@@ -205,32 +151,17 @@ impl AppDeployment<'_> {
 
             for checkout in CHECKOUTS {
                 let calls = Vec::from_iter(finished.clone().take(REPLAYS).map(|(id, _)| (*id, checkout)));
-                self.call(&calls)?;
+                self.apps.call(&calls)?;
                 self.replays += calls.len();
             }
         }
         Ok(())
     }
 
-    /// Lets the web tier place each order at its checkout, and waits until the results are in the ledger.
-    fn call(&mut self, calls: &[(Uuid, &str)]) -> Result<()> {
-        let web = self.processes.get_mut(WEB).expect("all apps were started");
-        web.request(&serde_json::to_string(calls)?).map(drop)
-    }
-
     /// Returns the numbers of the run, or an error unless each order has finished once.
     fn check_all_orders(&self) -> Result<String> {
-        let histories = History::read_all(&self.ledger)?;
+        let histories = self.apps.finished_orders()?;
         let orders = histories.len();
-
-        let wrong = Vec::from_iter(histories.iter().filter(|(_, history)| !history.is_finished()));
-        if let Some((id, history)) = wrong.first() {
-            let count = wrong.len();
-            return Err(format!(
-                "{count} of {orders} orders have failed or run twice, such as {id}: {history:?}"
-            )
-            .into());
-        }
 
         let upgraded = self.count_held_orders(&histories, self.release, CURRENT);
         let rolled_back = self.count_held_orders(&histories, CURRENT, self.release);

@@ -33,7 +33,7 @@ serde_json.workspace = true
 
 const MAIN_WITH_APP: &str = "
 fn main() -> rpcnet::Result<()> {
-    if std::env::args().any(|arg| arg == app::APP_ARG) { app::main() } else { node::main() }
+    if std::env::args().any(|arg| arg == app::APP_ARG) { app::run(app::add_checkout) } else { node::main() }
 }
 ";
 

@@ -26,18 +26,18 @@ impl History {
 
     /// Returns whether the order has one charge, no parcel and no failed call.
     pub(crate) fn is_open(&self) -> bool {
-        matches!(self.without_starts()[..], [Event::Charged(_)])
+        self.has_at_most_one_mail() && matches!(self.calls()[..], [Event::Charged(_)])
     }
 
     /// Returns whether the order has one charge and one parcel, and each call since has returned them without running the handler.
     pub(crate) fn is_finished(&self) -> bool {
-        let [&Event::Charged(charge), &Event::Shipped(parcel), ref results @ ..] = self.without_starts()[..]
-        else {
+        let [&Event::Charged(charge), &Event::Shipped(parcel), ref results @ ..] = self.calls()[..] else {
             return false;
         };
 
         let expected = Event::Confirmed { charge, parcel };
-        !results.is_empty() && self.0.iter().rev().take(results.len()).all(|event| *event == expected)
+        let ends_with_results = self.0.iter().rev().take(results.len()).all(|event| *event == expected);
+        !results.is_empty() && ends_with_results && self.has_at_most_one_mail()
     }
 
     /// Returns the version of checkout in each run.
@@ -48,7 +48,13 @@ impl History {
         })
     }
 
-    fn without_starts(&self) -> Vec<&Event> {
-        self.0.iter().filter(|event| !matches!(event, Event::Started { .. })).collect()
+    /// An order that only release 0.2.3 has run has no mail.
+    fn has_at_most_one_mail(&self) -> bool {
+        self.0.iter().filter(|event| **event == Event::Mailed).count() <= 1
+    }
+
+    /// Returns the events outside of checkout.
+    fn calls(&self) -> Vec<&Event> {
+        self.0.iter().filter(|event| !matches!(event, Event::Started { .. } | Event::Mailed)).collect()
     }
 }

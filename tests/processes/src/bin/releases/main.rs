@@ -5,16 +5,23 @@
 //! value, runs twice or falls back to JSON, or if the nodes do not agree on one leader after a step.
 //!
 //! From release 0.2.3 on, it also rolls a shop of `App`s, once with Redis and once with PostgreSQL. Each order must get one charge and
-//! one parcel, also if one version opens it and the other one finishes it. `RUST_LOG` sets the logs of these apps.
+//! one parcel, also if one version opens it and the other one finishes it. Two further shops have a durable checkout, beside
+//! workers of the release. `RUST_LOG` sets the logs of these apps.
 
 #[cfg(target_os = "linux")]
 mod app;
 #[cfg(target_os = "linux")]
 mod app_deployment;
 #[cfg(target_os = "linux")]
+mod apps;
+#[cfg(target_os = "linux")]
 mod build;
 #[cfg(target_os = "linux")]
 mod deployment;
+#[cfg(target_os = "linux")]
+mod durable_checkout;
+#[cfg(target_os = "linux")]
+mod durable_deployment;
 #[cfg(target_os = "linux")]
 mod history;
 #[cfg(target_os = "linux")]
@@ -52,8 +59,9 @@ fn main() -> rpcnet::Result<()> {
     if args.node.is_some() {
         return node::main();
     }
-    if args.app.is_some() {
-        return app::main();
+    if let Some(values) = &args.app {
+        let is_durable = values.last().is_some_and(|version| version == apps::DURABLE);
+        return app::run(if is_durable { durable_checkout::add_checkout } else { app::add_checkout });
     }
 
     let is_selected =
@@ -65,6 +73,7 @@ fn main() -> rpcnet::Result<()> {
         let mut rolls: Vec<fn(&str, &Path) -> rpcnet::Result<()>> = vec![deployment::roll_forward_and_back];
         if build::has_steps(release) {
             rolls.extend([app_deployment::roll_with_redis, app_deployment::roll_with_postgres]);
+            rolls.extend([durable_deployment::outlast_the_window, durable_deployment::gain_the_attribute]);
         }
 
         let node = node.as_path();

@@ -21,7 +21,7 @@ impl Ledger {
         self.folder.join(format!("hold-{order}"))
     }
 
-    pub(super) fn append(&self, order: Uuid, event: Event) -> Result<()> {
+    pub(crate) fn append(&self, order: Uuid, event: Event) -> Result<()> {
         let line = serde_json::to_string(&(order, event))? + "\n";
 
         // One write, because all apps append to the file.
@@ -37,6 +37,8 @@ pub(crate) enum Event {
         version: String,
     },
     Charged(Uuid),
+    /// Checkout has sent the receipt. Only its journal keeps it from doing so again.
+    Mailed,
     Shipped(Uuid),
     /// The web tier has received a response.
     Confirmed {

@@ -3,7 +3,7 @@
 //! This module is also compiled with each release that has steps. It can use only the API of 0.2.3, and not `rpcnet_tests`.
 
 pub(crate) mod ledger;
-mod services;
+pub(crate) mod services;
 mod web;
 
 use std::{io::Write, time::Duration};
@@ -25,8 +25,16 @@ pub(crate) const APP_ARG: &str = "--app";
 /// The time in which a client must find a new worker, also on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Adds one version of the service `Checkout` to an app.
+pub(crate) type AddCheckout = fn(App, CheckoutService) -> App;
+
+/// Adds the checkout that each release can serve, whose callers retry.
+pub(crate) fn add_checkout(app: App, service: CheckoutService) -> App {
+    app.service(CheckoutServer::new(service))
+}
+
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn main() -> Result<()> {
+pub(crate) async fn run(add_checkout: AddCheckout) -> Result<()> {
     let args: Vec<_> = std::env::args().skip(2).collect();
     let [folder, version] = &args[..] else {
         return Err(format!("usage: {APP_ARG} FOLDER VERSION").into());
@@ -34,24 +42,23 @@ pub(crate) async fn main() -> Result<()> {
     let ledger = Ledger { folder: folder.into() };
 
     match std::env::var("RPCNET_LABEL")?.split_once('-') {
-        Some((tier, _)) => Box::pin(run_worker(tier, version.clone(), ledger)).await?,
+        Some((tier, _)) => Box::pin(run_worker(tier, version.clone(), ledger, add_checkout)).await?,
         None => Box::pin(web::run(ledger)).await?,
     }
     respond("stopped")
 }
 
-async fn run_worker(tier: &str, version: String, ledger: Ledger) -> Result<()> {
+async fn run_worker(tier: &str, version: String, ledger: Ledger, add_checkout: AddCheckout) -> Result<()> {
     let app =
         App::from_env()?.with_server(|server| server.allow_steps(["spiffe://shop/worker"])).bind().await?;
     let client = app.client().ready_timeout(READY_TIMEOUT);
 
     let app = match tier {
-        "checkout" => app.service(CheckoutServer::new(CheckoutService {
-            payment: PaymentClient::new(client.clone()),
-            shipping: ShippingClient::new(client),
-            version,
-            ledger,
-        })),
+        "checkout" => {
+            let payment = PaymentClient::new(client.clone());
+            let shipping = ShippingClient::new(client);
+            add_checkout(app, CheckoutService { payment, shipping, version, ledger })
+        }
         "payment" => app.service(PaymentServer::new(PaymentService(ledger))),
         "shipping" => app.service(ShippingServer::new(ShippingService(ledger))),
         _ => return Err(format!("unknown tier {tier:?}").into()),

@@ -1,4 +1,4 @@
-//! The services of the shop: checkout calls payment and shipping in two steps.
+//! The services of the shop: checkout calls payment, mails a receipt, and calls shipping.
 
 #![allow(deprecated, reason = "this file also compiles with releases that lack `run_step`")]
 
@@ -19,11 +19,11 @@ pub(super) trait Checkout {
     async fn place(&self, ctx: Context, request_id: Uuid) -> Result<(Uuid, Uuid)>;
 }
 
-pub(super) struct CheckoutService {
-    pub(super) payment: PaymentClient<ResilientClient>,
-    pub(super) shipping: ShippingClient<ResilientClient>,
-    pub(super) version: String,
-    pub(super) ledger: Ledger,
+pub(crate) struct CheckoutService {
+    pub(crate) payment: PaymentClient<ResilientClient>,
+    pub(crate) shipping: ShippingClient<ResilientClient>,
+    pub(crate) version: String,
+    pub(crate) ledger: Ledger,
 }
 
 impl Checkout for CheckoutService {
@@ -31,13 +31,24 @@ impl Checkout for CheckoutService {
         self.ledger.append(order, Event::Started { version: self.version.clone() })?;
 
         let charge = ctx.step("charge", |id| self.payment.charge(id, order)).await?;
+        ctx.record_step("mail", |_| async { self.ledger.append(order, Event::Mailed) }).await?;
         let parcel = ctx.step("ship", |id| self.shipping.ship(id, order)).await?;
         Ok((charge, parcel))
     }
 }
 
+/// Leaves out a step in release 0.2.3, which lacks `Context::record_step`. In later ones, that method takes precedence.
+#[allow(dead_code, reason = "only release 0.2.3 uses it")]
+trait MissingRecordStep {
+    async fn record_step<F>(&self, _name: &str, _run: impl FnOnce(Uuid) -> F) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl MissingRecordStep for Context {}
+
 #[rpc_trait]
-pub(super) trait Payment {
+pub(crate) trait Payment {
     #[rpc(timeout = "60s")]
     async fn charge(&self, request_id: Uuid, order: Uuid) -> Result<Uuid>;
 }
@@ -55,7 +66,7 @@ impl Payment for PaymentService {
 }
 
 #[rpc_trait]
-pub(super) trait Shipping {
+pub(crate) trait Shipping {
     #[rpc(timeout = "60s")]
     async fn ship(&self, ctx: Context, request_id: Uuid, order: Uuid) -> Result<Uuid>;
 }

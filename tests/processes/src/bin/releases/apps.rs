@@ -1,0 +1,100 @@
+//! The processes of one shop, each with its version.
+
+use std::{collections::BTreeMap, path::Path};
+
+use rpcnet::Result;
+use rpcnet_tests::{rolling::NodeProcess, secrets::write_secrets};
+use tempfile::TempDir;
+use uuid::Uuid;
+
+use crate::{
+    app::{APP_ARG, ledger::Ledger},
+    history::History,
+};
+
+/// The version with the current code, and the checkout of the releases.
+pub(crate) const CURRENT: &str = "current";
+
+/// The version with the current code, and a durable checkout.
+pub(crate) const DURABLE: &str = "durable";
+
+pub(crate) const WEB: &str = "web";
+pub(crate) const CHECKOUTS: [&str; 2] = ["checkout-1", "checkout-2"];
+
+pub(crate) struct Apps<'a> {
+    pub(crate) ledger: Ledger,
+    release: &'a str,
+    released_program: &'a Path,
+    store_url: &'a str,
+    processes: BTreeMap<&'static str, NodeProcess>,
+    _folder: TempDir,
+}
+
+impl<'a> Apps<'a> {
+    pub(crate) fn new(release: &'a str, released_program: &'a Path, store_url: &'a str) -> Result<Self> {
+        let folder = TempDir::new()?;
+        write_secrets(folder.path())?;
+
+        let ledger = Ledger { folder: folder.path().into() };
+        Ok(Self { ledger, release, released_program, store_url, processes: BTreeMap::new(), _folder: folder })
+    }
+
+    /// `version` is the release, [`CURRENT`] or [`DURABLE`].
+    pub(crate) fn start(&mut self, label: &'static str, version: &str) -> Result<()> {
+        let folder = self.ledger.folder.to_string_lossy();
+        let role = if label == WEB { "client" } else { "worker" };
+        let seeds = Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address));
+        let program = if version == self.release { self.released_program } else { &std::env::current_exe()? };
+
+        let arguments = [
+            "-i",
+            &format!("RPCNET_LABEL={label}"),
+            &format!("RPCNET_TAGS=name={label}"),
+            &format!("RPCNET_SEEDS={}", seeds.join(",")),
+            &format!("RPCNET_SECURITY={folder}/{role}/security.toml"),
+            &format!("RPCNET_STORE={}", self.store_url),
+            &format!("RUST_LOG={}", std::env::var("RUST_LOG").as_deref().unwrap_or("error")),
+            &program.to_string_lossy(),
+            APP_ARG,
+            &folder,
+            version,
+        ];
+        let process = NodeProcess::start(Path::new("env"), arguments.into_iter())?;
+
+        self.processes.insert(label, process);
+        Ok(())
+    }
+
+    pub(crate) fn stop(&mut self, label: &str) -> Result<()> {
+        self.processes.remove(label).expect("the app was started").stop().map(drop)
+    }
+
+    pub(crate) fn stop_all(&mut self) -> Result<()> {
+        // The last orders still need the workers.
+        self.stop(WEB)?;
+
+        let workers = std::mem::take(&mut self.processes).into_values();
+        crate::run_together(workers.map(|worker| || worker.stop().map(drop)))
+    }
+
+    /// Lets the web tier place each order at its checkout, and waits until the results are in the ledger.
+    pub(crate) fn call(&mut self, calls: &[(Uuid, &str)]) -> Result<()> {
+        let web = self.processes.get_mut(WEB).expect("the web tier was started");
+        web.request(&serde_json::to_string(calls)?).map(drop)
+    }
+
+    /// Returns the history of each order, or an error unless each has finished once.
+    pub(crate) fn finished_orders(&self) -> Result<BTreeMap<Uuid, History>> {
+        let histories = History::read_all(&self.ledger)?;
+
+        let wrong = Vec::from_iter(histories.iter().filter(|(_, history)| !history.is_finished()));
+        if let Some((id, history)) = wrong.first() {
+            let (count, orders) = (wrong.len(), histories.len());
+            return Err(format!(
+                "{count} of {orders} orders have failed or run twice, such as {id}: {history:?}"
+            )
+            .into());
+        }
+        Ok(histories)
+    }
+}
