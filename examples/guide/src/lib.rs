@@ -45,6 +45,7 @@ mod readme;
 mod recipes;
 mod registries;
 mod renaming;
+mod requests;
 mod resume;
 mod return_types;
 #[cfg(unix)]

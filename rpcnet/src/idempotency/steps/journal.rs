@@ -384,6 +384,18 @@ mod tests {
         assert_eq!(journal.single_entry(UnixTime(9)).encode(), stored(&expected));
     }
 
+    #[test]
+    fn an_entry_keeps_the_id_from_an_operator_and_the_arguments_in_json() {
+        let entry = ENTRY
+            .replace(r#""calls":"#, r#""new_id":"00000000-0000-0000-0000-000000000009","calls":"#)
+            .replace(r#""fingerprint":3"#, r#""fingerprint":3,"json":{"$bytes":"Ag=="}"#);
+        let written = Journal::decode(&[stored(&entry)]).unwrap().single_entry(UnixTime(9)).encode();
+
+        let step = Journal::decode(&[written]).unwrap().steps.remove(0);
+        assert_eq!(step.new_id, Some(Uuid::from_u128(9)));
+        assert_eq!(step.calls[0].message.as_ref().unwrap().json.as_deref(), Some(&[2][..]));
+    }
+
     /// Writes an entry with the step `name`, and returns it.
     fn write_step(journal: &mut Journal, name: &str) -> Entry {
         let step = journal.find_or_add_step(name, None);
