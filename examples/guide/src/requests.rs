@@ -2,10 +2,7 @@
 
 use std::future::pending;
 
-use rpcnet::{
-    prelude::*,
-    requests::{RequestsClient, StepState},
-};
+use rpcnet::{prelude::*, requests::RequestsClient};
 use rpcnet_app::{App, AppBuilder, testkit::*};
 
 #[rpc_trait]
@@ -48,8 +45,7 @@ async fn a_cancel_returns_the_step_in_doubt() -> rpcnet::Result<()> {
     let orders = RequestsClient::new(app.client(), "Checkout");
     let order = orders.cancel(request_id).await?;
 
-    let may_have_shipped =
-        order.steps.iter().any(|step| step.name == "ship" && step.state != StepState::Failed);
+    let may_have_shipped = order.steps.iter().any(|step| step.name == "ship");
     // ANCHOR_END: client
 
     assert!(may_have_shipped);

@@ -1,4 +1,4 @@
-//! `rpcnet requests`, against workers that each have a store in memory.
+//! `rpcnet requests`. Without `RPCNET_STORE`, each worker has its own store in memory.
 
 use rpcnet::prelude::*;
 use rpcnet_app::App;
@@ -25,6 +25,15 @@ impl Jobs for () {
     }
 }
 
+#[rpc_trait]
+trait Images {
+    async fn count(&self) -> rpcnet::Result<u8> {
+        Ok(0)
+    }
+}
+
+impl Images for () {}
+
 /// Runs a worker that opens the jobs in `TEST_JOBS`.
 pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
     if kind == " with hidden texts" {
@@ -32,6 +41,12 @@ pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
     }
     let app = App::from_env().unwrap().bind().await.unwrap();
     let (gossip, rpc) = (app.node().local_addr(), app.server().unwrap().local_addr());
+
+    if kind == " of images" {
+        let app =
+            app.service(ImagesServer::new(())).task(async move { println!("\nlistening {gossip} {rpc}") });
+        return drop(app.run_until(stop).await.unwrap());
+    }
 
     let security = rpcnet_cluster::Security::from_file(std::env::var("RPCNET_SECURITY").unwrap()).unwrap();
     let channel = Channel::builder(&rpc).transport(security.tls()).connect_lazy();
@@ -112,6 +127,29 @@ fn pages_cover_all_stores_and_an_id_in_two_of_them_needs_a_key() {
         assert_eq!((&*sizes, ids), (expected_sizes, ["1", "2", "2", "3"].map(id).to_vec()));
     }
     cluster.run(&["requests", "cancel", &id("2")]).expect(2, &["several requests", "pass the key"]);
+}
+
+#[test]
+#[cfg(unix)]
+#[ignore = "needs PostgreSQL"]
+fn reads_a_shared_store_through_the_workers_of_each_service() {
+    let postgres = rpcnet_postgres::test_server::TestPostgres::spawn();
+    let mut cluster = TestCluster::new();
+    let mut start = |label, kind| {
+        cluster.start_with(label, kind, |command| {
+            command.env("TEST_JOBS", "1 2").env("RPCNET_STORE", postgres.url())
+        })
+    };
+    let (_images, jobs) = (start("images", "jobs of images"), start("jobs", "jobs"));
+
+    let listed = cluster.wait_for(&["requests", "list", "--json"], &[&id("1")]).json();
+    assert_eq!(listed["requests"].as_array().unwrap().len(), 2);
+    cluster.run(&["requests", "cancel", &id("1")]).expect(0, &["Welsh", "is cancelled"]);
+
+    drop(jobs);
+    cluster
+        .run(&["requests", "list"])
+        .expect(1, &["Jobs/translate", "are hidden", "the requests of jobs are missing"]);
 }
 
 #[test]

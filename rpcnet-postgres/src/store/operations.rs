@@ -118,6 +118,9 @@ fn conditions(query: &RequestQuery, state: &str) -> Vec<String> {
     if let Some(methods) = &query.methods {
         conditions.push(format!("starts_with(q.method || '/', {} || '/')", name(methods)));
     }
+    for service in &query.except {
+        conditions.push(format!("NOT starts_with(q.method, {} || '/')", name(service)));
+    }
     if let Some(id) = query.id {
         conditions.push(format!("{} IN (q.id, q.request_id)", uuid(id.as_u128())));
     }

@@ -23,17 +23,28 @@ pub(crate) const OPERATOR_METADATA: &str = "proxy-rpcnet-operator";
 /// Stands for all methods.
 pub(crate) const ALL_METHODS: &str = "*";
 
+/// The methods whose requests a client sees.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Scope {
+    /// A service, a method, or [`ALL_METHODS`].
+    pub(crate) methods: String,
+    /// The services among them that it does not see.
+    #[serde(default)]
+    pub(crate) except: Vec<String>,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Read {
-    List { methods: String, filter: RequestFilter },
-    Show { methods: String, id: Uuid },
+    List { scope: Scope, filter: RequestFilter },
+    Show { scope: Scope, id: Uuid },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Change {
-    pub(crate) methods: String,
+    pub(crate) scope: Scope,
     pub(crate) id: Uuid,
     pub(crate) action: Action,
 }
@@ -72,7 +83,7 @@ pub(crate) enum Action {
 #[non_exhaustive]
 pub struct RequestsClient<C> {
     invoker: C,
-    methods: String,
+    scope: Scope,
 }
 
 impl<C: CallInvoker> RequestsClient<C> {
@@ -81,7 +92,16 @@ impl<C: CallInvoker> RequestsClient<C> {
     ///
     /// `*` selects all requests in the store of the server that gets the call, so use it with a channel to one server.
     pub fn new(invoker: C, methods: &str) -> Self {
-        Self { invoker, methods: methods.strip_suffix("/*").unwrap_or(methods).to_owned() }
+        let methods = methods.strip_suffix("/*").unwrap_or(methods).to_owned();
+        Self { invoker, scope: Scope { methods, except: Vec::new() } }
+    }
+
+    /// Leaves out the requests of these services. For `rpcnet-cli`, which reads them through their own workers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn except(mut self, services: Vec<String>) -> Self {
+        self.scope.except = services;
+        self
     }
 
     /// Returns a page of the requests that match `filter`, the oldest first.
@@ -90,7 +110,7 @@ impl<C: CallInvoker> RequestsClient<C> {
     ///
     /// Returns an error if the filter is invalid, or if the store of the server is unavailable.
     pub async fn list(&self, filter: &RequestFilter) -> Result<RequestPage, CallError> {
-        let read = Read::List { methods: self.methods.clone(), filter: filter.clone() };
+        let read = Read::List { scope: self.scope.clone(), filter: filter.clone() };
         self.call(READ_METHOD, true, &read).await
     }
 
@@ -100,7 +120,7 @@ impl<C: CallInvoker> RequestsClient<C> {
     ///
     /// Returns an error with their keys if several requests have this request id.
     pub async fn show(&self, id: Uuid) -> Result<Option<RequestInfo>, CallError> {
-        self.call(READ_METHOD, true, &Read::Show { methods: self.methods.clone(), id }).await
+        self.call(READ_METHOD, true, &Read::Show { scope: self.scope.clone(), id }).await
     }
 
     /// Lets a worker run an open request now, also a held one. It runs as its original caller, and repeats no step that has a value.
@@ -150,7 +170,7 @@ impl<C: CallInvoker> RequestsClient<C> {
     async fn change(&self, id: Uuid, action: Action) -> Result<RequestInfo, CallError> {
         // The step can have run and lost its response between two attempts.
         let is_idempotent = !matches!(action, Action::Allow { .. });
-        self.call(CHANGE_METHOD, is_idempotent, &Change { methods: self.methods.clone(), id, action }).await
+        self.call(CHANGE_METHOD, is_idempotent, &Change { scope: self.scope.clone(), id, action }).await
     }
 
     async fn call<T: DeserializeOwned>(
@@ -168,7 +188,7 @@ impl<C: CallInvoker> RequestsClient<C> {
         let options = CallOptions::new().idempotent(is_idempotent).metadata(metadata).or(&defaults);
 
         // A cluster client selects the workers by the service in the name. Only the id is sent.
-        let name = match self.methods.split('/').next() {
+        let name = match self.scope.methods.split('/').next() {
             None | Some(ALL_METHODS) => method.to_owned(),
             Some(service) => format!("{service}/{}", method.replace('/', ".")),
         };

@@ -36,7 +36,7 @@ pub(super) fn command() -> Command {
     let id = || arg!(<ID> "The request id, or the key of the request").value_parser(parse_id);
 
     let list = Command::new("list")
-        .about("Lists open requests, the oldest of each store first")
+        .about("Lists open requests, the oldest of each service first")
         .args(filter_arguments())
         .arg(
             arg!(--limit <COUNT> "The maximum number of requests")
@@ -100,7 +100,7 @@ fn parse_id(text: &str) -> Result<Uuid, String> {
 pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let (name, arguments) = arguments.subcommand().expect("clap requires a command");
     let cluster = Cluster::connect(arguments).await?;
-    let mut stores = Stores::find(&cluster, value(arguments, "method")).await?;
+    let mut stores = Stores::find(&cluster, value(arguments, "method")).await;
 
     match (name, arguments.try_get_one::<Uuid>("ID").ok().flatten()) {
         (_, Some(id)) => act_on_one(&mut stores, name, *id, arguments).await,

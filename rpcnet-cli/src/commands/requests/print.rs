@@ -13,8 +13,7 @@ use crate::output::{self, Table, Text, Tone, plain, units};
 /// The number of characters of an error in a list, and of the value of a step.
 const CELL_CHARS_MAX: usize = 100;
 
-const HIDDEN_NOTE: &str =
-    "ids, callers, arguments and errors are hidden: allow this identity `rpcnet/*` on the workers";
+const HIDDEN_NOTE: &str = "ids, callers, arguments and errors are hidden: they need a worker of the service that allows this identity `rpcnet/*`";
 
 /// A request for scripts. Its arguments and values are JSON instead of text, and keep their digits.
 #[derive(Serialize)]
@@ -164,8 +163,7 @@ fn steps(steps: &[StepInfo]) {
 
 fn advice(request: &RequestInfo) -> Option<String> {
     let id = id_of(request);
-    let in_doubt =
-        request.steps.iter().filter(|step| !matches!(step.state, StepState::Done | StepState::Failed));
+    let in_doubt = request.steps.iter().filter(|step| step.state != StepState::Done);
     let in_doubt = Vec::from_iter(in_doubt.map(|step| format!("{:?}", step.name)));
 
     match request.state {

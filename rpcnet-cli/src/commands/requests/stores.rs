@@ -1,6 +1,9 @@
 //! The stores of a cluster, each with the workers through which the command reaches it.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+};
 
 use futures_util::{StreamExt, stream};
 use rpcnet::{
@@ -8,6 +11,7 @@ use rpcnet::{
     requests::{RequestFilter, RequestInfo, RequestsClient},
     workspace::service_of,
 };
+use rpcnet_cluster::status::{Member, MemberState};
 use uuid::Uuid;
 
 use crate::{
@@ -18,63 +22,74 @@ use crate::{
 type Client = RequestsClient<Channel>;
 
 pub(super) struct Stores {
-    /// The workers by the id of their records.
-    workers: BTreeMap<Uuid, Vec<Worker>>,
-    methods: String,
+    /// By an id that stays the same from page to page.
+    sources: BTreeMap<Uuid, Source>,
     /// Whether any worker has returned requests, or that it has none.
     has_response: bool,
     /// The errors of the workers whose store was not read, by their names.
     unreadable: BTreeMap<String, String>,
 }
 
+/// The workers that can return one part of a store, with their names. Only those of a service have its rules, and return its data.
+type Source = Vec<(String, Client)>;
+
 /// A page of the requests of all stores, each with the client of its store.
 #[derive(Default)]
 pub(super) struct Page {
     pub(super) requests: Vec<(Client, RequestInfo)>,
-    /// The id of a store, and the position in it.
+    /// The id of a source, and the position in it.
     pub(super) next: Option<String>,
 }
 
 impl Stores {
     /// Connects to the workers of `methods`. If the cluster has none, any other one can have the store of a removed service.
-    pub(super) async fn find(cluster: &Cluster, methods: Option<&str>) -> rpcnet::Result<Self> {
+    pub(super) async fn find(cluster: &Cluster, methods: Option<&str>) -> Self {
+        let methods = methods.filter(|name| *name != "*");
+        let service = methods.map(|name| service_of(name).unwrap_or(name));
+
         let mut workers = cluster.workers();
         workers.retain(|worker| worker.member.as_ref().is_none_or(|member| member.condition() != "starting"));
-
-        if let Some(service) =
-            methods.filter(|name| *name != "*").map(|name| service_of(name).unwrap_or(name))
-        {
-            if workers.iter().any(|worker| worker.may_serve(service)) {
+        match service {
+            Some(service) if workers.iter().any(|worker| worker.may_serve(service)) => {
                 workers.retain(|worker| worker.may_serve(service));
-            } else {
-                output::note(format_args!(
-                    "no worker serves `{service}`; `rpcnet services` lists the services"
-                ));
             }
+            Some(service) => output::note(format_args!(
+                "no worker serves `{service}`; `rpcnet services` lists the services"
+            )),
+            None => {}
         }
 
-        let methods = methods.unwrap_or("*").to_owned();
-        let mut stores =
-            Self { workers: BTreeMap::new(), methods, has_response: false, unreadable: BTreeMap::new() };
-
+        let (mut by_store, mut unreached) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         let mut connected = stream::iter(workers).map(connect).buffered(CONCURRENT_READS_MAX);
-        let mut unreached = Vec::new();
         while let Some((worker, records)) = connected.next().await {
             match records {
-                Ok(id) => stores.workers.entry(id).or_default().push(worker),
-                Err(error) => unreached.push((worker, error)),
+                Ok(id) => by_store.entry(id).or_default().push(worker),
+                Err(error) => unreached.push((worker.name, worker.member, error)),
             }
         }
 
-        // A worker that drains or has just crashed usually has a replica with the same store.
-        let services = |worker: &Worker| Some(worker.member.as_ref()?.services()?.join(","));
-        for (worker, error) in unreached {
-            let own = services(&worker);
-            if own.is_none() || !stores.workers.values().flatten().any(|other| services(other) == own) {
-                stores.unreadable.insert(worker.name, error);
-            }
+        let members = cluster.view().into_iter().flat_map(|view| &view.members);
+        let failed =
+            members.filter(|member| member.state == MemberState::Failed && member.rpc_addr.is_some());
+        unreached
+            .extend(failed.map(|member| (member.name(), Some(member.clone()), "it has failed".to_owned())));
+
+        // A worker that drains or has crashed usually has a replica with the same store.
+        let reached = BTreeSet::from_iter(by_store.values().flatten().flat_map(services_of));
+        let is_missing =
+            |name: &&str| service.is_none_or(|wanted| wanted == *name) && !reached.contains(name);
+        unreached.retain(|(_, member, _)| {
+            member.as_ref().and_then(Member::services).is_none_or(|services| services.iter().any(is_missing))
+        });
+
+        Self {
+            sources: by_store
+                .iter()
+                .flat_map(|(store, workers)| sources_of(*store, workers, methods))
+                .collect(),
+            has_response: false,
+            unreadable: unreached.into_iter().map(|(name, _, error)| (name, error)).collect(),
         }
-        Ok(stores)
     }
 
     pub(super) async fn list(
@@ -83,29 +98,29 @@ impl Stores {
         limit: usize,
         after: Option<&str>,
     ) -> rpcnet::Result<Page> {
-        let (first_store, mut position) = after.map(parse_after).transpose()?.unwrap_or_default();
+        let (first_source, mut position) = after.map(parse_after).transpose()?.unwrap_or_default();
         let mut page = Page::default();
 
-        for store in Vec::from_iter(self.workers.range(first_store..).map(|(id, _)| *id)) {
+        for source in Vec::from_iter(self.sources.range(first_source..).map(|(id, _)| *id)) {
             // If the page is full, one request shows whether another page follows.
             let room = limit - page.requests.len();
             let mut filter = filter.clone();
             filter.limit = Some(room.max(1));
-            filter.after = position.take_if(|_| store == first_store);
+            filter.after = position.take_if(|_| source == first_source);
 
-            let Some((client, part)) = self.read(store, async |client| client.list(&filter).await).await?
+            let Some((client, part)) = self.read(source, async |client| client.list(&filter).await).await?
             else {
                 continue;
             };
             if room == 0 && !part.requests.is_empty() {
-                page.next = Some(store.simple().to_string());
+                page.next = Some(source.simple().to_string());
                 break;
             }
 
             page.requests
                 .extend(part.requests.into_iter().take(room).map(|request| (client.clone(), request)));
             if let Some(position) = part.next {
-                page.next = Some(format!("{}:{position}", store.simple()));
+                page.next = Some(format!("{}:{position}", source.simple()));
                 break;
             }
         }
@@ -117,14 +132,17 @@ impl Stores {
     /// Returns the only request with this id, and the client of its store.
     pub(super) async fn locate(&mut self, id: Uuid) -> rpcnet::Result<(Client, RequestInfo)> {
         let mut found = Vec::new();
-        for store in Vec::from_iter(self.workers.keys().copied()) {
-            let shown = self.read(store, async |client| client.show(id).await).await?;
+        for source in Vec::from_iter(self.sources.keys().copied()) {
+            let shown = self.read(source, async |client| client.show(id).await).await?;
             found.extend(shown.and_then(|(client, request)| Some((client, request?))));
         }
 
         self.check_any_response()?;
         self.note_unreadable();
 
+        if let Some(index) = found.iter().position(|(_, request)| request.key == id) {
+            return Ok(found.swap_remove(index));
+        }
         if found.len() > 1 {
             let keys =
                 units::list(found.iter().map(|(_, request)| format!("{} ({})", request.key, request.method)));
@@ -153,27 +171,26 @@ impl Stores {
         ExitCode::from(u8::from(!self.unreadable.is_empty()))
     }
 
-    /// Reads a store through the first of its workers that can. Returns an error only if the arguments are its cause.
+    /// Reads a source through the first of its workers that can. Returns an error only if the arguments are its cause.
     async fn read<T>(
         &mut self,
-        store: Uuid,
+        source: Uuid,
         read: impl AsyncFn(&Client) -> Result<T, CallError>,
     ) -> Result<Option<(Client, T)>, CallError> {
         /// The replicas of a store that has failed would each wait for it.
         const FAILURES_MAX: usize = 3;
 
         let mut failures = Vec::new();
-        for worker in &self.workers[&store] {
-            let client = RequestsClient::new(worker.channel.clone(), &self.methods);
-            match read(&client).await {
+        for (name, client) in &self.sources[&source] {
+            match read(client).await {
                 Ok(value) => {
                     self.has_response = true;
-                    return Ok(Some((client, value)));
+                    return Ok(Some((client.clone(), value)));
                 }
                 // An earlier release has no durable methods.
                 Err(error) if is_unknown_method(&error) => {}
                 Err(error) if error.code() == Some(Code::InvalidArgument) => return Err(error),
-                Err(error) => failures.push((worker.name.clone(), error.to_string())),
+                Err(error) => failures.push((name.clone(), error.to_string())),
             }
             if failures.len() == FAILURES_MAX {
                 break;
@@ -193,6 +210,35 @@ impl Stores {
     }
 }
 
+/// Divides a store into one source per service, and one for the requests of the services that have no worker there.
+fn sources_of(store: Uuid, workers: &[Worker], methods: Option<&str>) -> Vec<(Uuid, Source)> {
+    let source = |methods: &str, except: &[String], service: Option<&str>| {
+        let serving =
+            workers.iter().filter(|worker| service.is_none_or(|name| services_of(worker).contains(&name)));
+        let client =
+            |worker: &Worker| RequestsClient::new(worker.channel.clone(), methods).except(except.to_vec());
+        (
+            Uuid::new_v5(&store, methods.as_bytes()),
+            serving.map(|worker| (worker.name.clone(), client(worker))).collect(),
+        )
+    };
+    if let Some(methods) = methods {
+        return vec![source(methods, &[], None)];
+    }
+
+    let services = BTreeSet::from_iter(workers.iter().flat_map(services_of));
+    let served = Vec::from_iter(services.iter().map(|name| (*name).to_owned()));
+    services
+        .into_iter()
+        .map(|name| source(name, &[], Some(name)))
+        .chain([source("*", &served, None)])
+        .collect()
+}
+
+fn services_of(worker: &Worker) -> Vec<&str> {
+    worker.member.as_ref().and_then(Member::services).unwrap_or_default()
+}
+
 /// Returns the id of the worker's records. Workers with the same one share their store.
 async fn connect(worker: Worker) -> (Worker, Result<Uuid, String>) {
     let records = match tokio::time::timeout(READ_TIMEOUT, worker.channel.ready()).await {
@@ -208,10 +254,10 @@ async fn connect(worker: Worker) -> (Worker, Result<Uuid, String>) {
 }
 
 fn parse_after(text: &str) -> Result<(Uuid, Option<String>), &'static str> {
-    let (store, position) =
-        text.split_once(':').map_or((text, None), |(store, position)| (store, Some(position)));
-    let store = store
+    let (source, position) =
+        text.split_once(':').map_or((text, None), |(source, position)| (source, Some(position)));
+    let source = source
         .parse()
         .map_err(|_| "--after is no position; pass the one that the previous page has printed")?;
-    Ok((store, position.map(str::to_owned)))
+    Ok((source, position.map(str::to_owned)))
 }

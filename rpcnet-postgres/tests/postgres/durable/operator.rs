@@ -250,4 +250,9 @@ async fn a_server_without_durable_methods_creates_no_table_and_lists_those_of_a_
     for (methods, expected) in [("*", 1), ("Orders", 1), ("Orders/place", 1), ("Order", 0), ("%", 0)] {
         assert_eq!(count(methods).await, expected, "{methods}");
     }
+
+    let requests = RequestsClient::new(channel.clone(), "*");
+    assert_eq!(requests.clone().except(vec!["Orders".into()]).show(ID).await.unwrap(), None);
+    assert_eq!(requests.show(ID).await.unwrap().unwrap().arguments, None);
+    assert_eq!(requests.cancel(ID).await.unwrap_err().code(), Some(Code::PermissionDenied));
 }

@@ -18,6 +18,8 @@ pub struct RequestQuery {
     pub cluster: String,
     /// The full name of a method, or the name of a service.
     pub methods: Option<String>,
+    /// The services whose requests do not match.
+    pub except: Vec<String>,
     /// A request id, or the id of a record. With it, cancelled requests match too, and the rows have their details.
     pub id: Option<Uuid>,
     /// See [`RequestFilter`](crate::requests::RequestFilter) for this field and the next three.

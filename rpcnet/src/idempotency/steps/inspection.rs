@@ -25,12 +25,16 @@ pub(crate) async fn read_entries(records: &Records, record: RecordId) -> Result<
     journals.read_journal(record).await.map_err(|error| records.handle_side_error(&error))
 }
 
-/// Returns the steps that a request has begun, in the order of its handler.
-pub(crate) fn describe_steps(request: RequestKey<'_>, entries: &[Vec<u8>]) -> Result<Vec<StepInfo>, Status> {
-    let journal = decode(entries)?;
+/// Returns the steps that a request has begun, in the order of its handler. An operator must also be able to cancel a request whose
+/// journal a later release has written, so that gives one step with an unknown state.
+pub(crate) fn describe_steps(request: RequestKey<'_>, entries: &[Vec<u8>]) -> Vec<StepInfo> {
+    let Ok(journal) = decode(entries) else {
+        let name = "(this release cannot read the journal)".to_owned();
+        return vec![StepInfo { name, id: None, state: StepState::Unknown, value: None }];
+    };
 
     let steps = journal.order().into_iter().map(|index| &journal.steps()[index]);
-    Ok(steps.filter(|step| !step.calls.is_empty()).map(|step| describe(request, step)).collect())
+    steps.filter(|step| !step.calls.is_empty()).map(|step| describe(request, step)).collect()
 }
 
 /// Lets the unanswered keyed call of a step run. `lease` keeps the runs of the request away meanwhile. Returns false if the step has no
@@ -92,5 +96,20 @@ fn describe(request: RequestKey<'_>, step: &Step) -> StepInfo {
         id: Some(step.new_id.unwrap_or_else(|| request.step_id(&step.name))),
         state,
         value: json.map(|json| String::from_utf8_lossy(json).into_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::MethodId;
+
+    #[test]
+    fn an_unreadable_journal_does_not_look_like_one_without_steps() {
+        let request =
+            RequestKey { caller: None, method: MethodId::from_bits(1), request_id: Uuid::from_u128(7) };
+        let steps = describe_steps(request, &[b"a later format".to_vec()]);
+
+        assert_eq!(Vec::from_iter(steps.iter().map(|step| step.state)), [StepState::Unknown]);
     }
 }

@@ -113,7 +113,15 @@ impl OpenStep {
 
     /// Stores a durable request as open, also before a step that only reads.
     pub(super) async fn open_request(&self) -> Result<(), Status> {
-        if self.is_durable() { self.save().await } else { Ok(()) }
+        if !self.is_durable() {
+            return Ok(());
+        }
+
+        // A rerun sends such a call without a change of the journal. Only a write shows whether it still has its claim.
+        if self.run().has_unanswered_effect(self.index) {
+            self.run().journal.rewrite_step(self.index);
+        }
+        self.save().await
     }
 
     pub(super) fn take_calls(&self) -> MadeCalls {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 /// An open or cancelled request of a durable method.
 ///
 /// The fields marked *private* are `None` unless the reader may read the texts of errors: it needs an access rule for `rpcnet/*`, or an
-/// unsecured loopback port.
+/// unsecured loopback port. Only a server of the request's service returns them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RequestInfo {
@@ -99,13 +99,13 @@ pub struct StepInfo {
 pub enum StepState {
     /// Its value is stored, or the success of its keyed call.
     Done,
-    /// Its keyed method has returned an error, which each run gets again.
+    /// Its keyed method has returned an error, which each run gets again. Other work of its function can have taken effect.
     Failed,
     /// Its keyed call has no response, and **may have taken effect**.
     Unanswered,
     /// It has no value. Its function still runs or has failed, and **may have taken effect**.
     Started,
-    /// A state of a later release.
+    /// A state of a later release, or a journal that the server cannot read.
     #[serde(other)]
     Unknown,
 }

@@ -123,7 +123,7 @@ impl RequestDispatcher {
         let detached = Arc::new(DetachedCalls::new(Arc::clone(&admission), has_layers));
         let durable =
             Arc::new(DurableCalls::new(Arc::clone(&keyed), Arc::clone(&detached), settings.durable_host));
-        settings.operator_methods.start(&durable, router.access_rules());
+        settings.operator_methods.start(&durable, &router);
         let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached), Arc::clone(&durable));
         let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), launcher);
         #[cfg(feature = "tower")]

@@ -104,7 +104,9 @@ async fn an_id_that_two_callers_have_used_changes_neither_order() {
     );
     assert_eq!(shop.store.open_requests(), 2);
 
-    requests.cancel(orders[1].key).await.unwrap();
+    // A caller that uses a key as its request id cannot protect that order.
+    CheckoutClient::new(shop.client.clone()).place(orders[1].key, 7).await.unwrap_err();
+    assert_eq!(requests.cancel(orders[1].key).await.unwrap().request_id, Some(ID));
     shop.set_warehouse_down(false);
     shop.assert_finished_within(2 * MINUTE).await;
     assert_eq!(shop.place(5).await.unwrap(), 5);

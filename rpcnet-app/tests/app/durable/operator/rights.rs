@@ -59,6 +59,28 @@ async fn no_wildcard_gives_the_right_to_change_and_only_that_of_the_reports_show
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_rules_of_another_service_with_the_same_store_reveal_no_data() {
+    let (shop, _) = Shop::secured_with_open_order().await;
+    let service = BackendServer::new(shop.services.clone());
+    let other = start_secured(shop.cluster.app("images").store(&shop.store), |_| service).await;
+
+    let client = shop.client_as(MONITOR).await;
+    let worker =
+        client.registry().workers().into_iter().find(|worker| worker.addr == other.rpc_addr()).unwrap();
+    let requests = RequestsClient::new(worker, "*");
+
+    let order = requests.show(ID).await.unwrap().unwrap();
+    assert_eq!(
+        [order.caller, order.arguments, order.error, order.steps[0].value.clone()],
+        [const { None }; 4]
+    );
+    assert_eq!(
+        requests.list(&filter(|filter| filter.caller = Some(CUSTOMER.into()))).await.unwrap().requests,
+        []
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_anonymous_client_on_another_host_cannot_change_an_order() {
     let shop = Shop::with_open_order().await;
     let requests = RequestsClient::new(shop.client.clone(), "Checkout");
@@ -82,11 +104,12 @@ async fn a_loopback_port_needs_no_rule_but_a_gateway_gives_no_right() {
     CheckoutClient::new(channel.clone()).place(ID, 4242).await.unwrap_err();
 
     let marked = "proxy-rpcnet-operator: 1\r\n";
-    let cancel = format!(r#"{{"methods":"*","id":"{ID}","action":"cancel"}}"#);
+    let cancel = format!(r#"{{"scope":{{"methods":"*"}},"id":"{ID}","action":"cancel"}}"#);
     let changed = http_with(address, &format!("POST /rpcnet/change_request\n{cancel}"), marked).await;
     assert_contains(changed, &["403", "not over HTTP"]);
 
-    let show = format!("POST /rpcnet/requests\n{{\"show\":{{\"methods\":\"*\",\"id\":\"{ID}\"}}}}");
+    let show =
+        format!("POST /rpcnet/requests\n{{\"show\":{{\"scope\":{{\"methods\":\"*\"}},\"id\":\"{ID}\"}}}}");
     assert_contains(http_with(address, &show, marked).await, &["Checkout/place", r#""arguments":null"#]);
 
     let garbage = channel.call("rpcnet/requests", Codec::Json.encode(&"all").unwrap()).await;

@@ -23,6 +23,7 @@ pub(super) fn matches(query: &RequestQuery, now: Instant, row: &Row, state: Requ
     has_state
         && request.cluster == query.cluster
         && query.methods.as_deref().is_none_or(has_method)
+        && !query.except.iter().any(|service| has_method(service))
         && query
             .id
             .is_none_or(|id| id == request.request_id || id.as_u128() == row.position().record.to_bits())

@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::state::DurableCalls;
-use crate::{base::lasting::LastingFault, idempotency::OpenSummary};
+use crate::{base::lasting::LastingFault, idempotency::OpenSummary, server::routing::router::service_of};
 
 /// The least time between two counts.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ pub(crate) async fn count_requests(calls: Arc<DurableCalls>, methods: Vec<String
             Ok(summaries) => {
                 let now = Instant::now().into_std();
                 fault.handle_success(now);
-                records.open_summaries.set(now, with_all(&methods, summaries));
+                records.open_summaries.set(now, for_server(&methods, summaries));
             }
             Err(error) => {
                 if let Some(seconds) = fault.handle_failure(Instant::now().into_std()) {
@@ -40,7 +40,14 @@ pub(crate) async fn count_requests(calls: Arc<DurableCalls>, methods: Vec<String
     }
 }
 
-fn with_all(methods: &[String], mut summaries: Vec<OpenSummary>) -> Vec<OpenSummary> {
+fn for_server(methods: &[String], mut summaries: Vec<OpenSummary>) -> Vec<OpenSummary> {
+    // Other services can share the store, and the rules of this server must not reveal their errors.
+    for summary in &mut summaries {
+        if !methods.iter().any(|method| service_of(method) == service_of(&summary.method)) {
+            summary.error = None;
+        }
+    }
+
     for method in methods {
         if !summaries.iter().any(|summary| summary.method == *method) {
             summaries.push(OpenSummary { method: method.clone(), ..OpenSummary::default() });

@@ -1,19 +1,20 @@
 //! What an operator does with open requests: list, show, retry and cancel them.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use uuid::Uuid;
 
 use super::state::DurableCalls;
 use crate::{
     base::{Code, Executed, Reason, Status, error_text, log_limit::warning_due},
-    client::requests::{ALL_METHODS, Action, Change},
+    client::requests::{ALL_METHODS, Action, Change, Scope},
     idempotency::{
         DurableStore, ListPosition, RequestFilter, RequestInfo, RequestPage, RequestQuery, RequestRow,
         RequestState, StepInfo, Steps, continued_by_workers, inspection, resume,
         store::{RecordId, StoreError},
     },
-    server::keyed::request_name::RequestName,
+    server::{keyed::request_name::RequestName, routing::router::service_of},
+    transport::Identity,
 };
 
 const PAGE_ROWS_DEFAULT: usize = 100;
@@ -25,13 +26,14 @@ const NAMED_KEYS_MAX: usize = 4;
 /// The caller of an operator's method. It has the right to make that call.
 pub(super) struct Operator {
     pub(super) calls: Arc<DurableCalls>,
-    /// For the log and the store.
-    pub(super) name: String,
+    pub(super) identity: Option<Identity>,
     pub(super) may_read_texts: bool,
+    /// The services of this server. Others can share its store, and its rules must not reveal their data.
+    pub(super) services: Arc<BTreeSet<String>>,
 }
 
 impl Operator {
-    pub(super) async fn list(&self, methods: String, filter: RequestFilter) -> Result<RequestPage, Status> {
+    pub(super) async fn list(&self, scope: Scope, filter: RequestFilter) -> Result<RequestPage, Status> {
         let limit = filter.limit.unwrap_or(PAGE_ROWS_DEFAULT);
         if !(1..=PAGE_ROWS_MAX).contains(&limit) {
             return Err(invalid(format!("the limit is {limit}, and must be from 1 to {PAGE_ROWS_MAX}")));
@@ -50,24 +52,32 @@ impl Operator {
             after: filter.after.as_deref().map(parse_position).transpose()?,
             // The further row shows whether a page follows.
             limit: limit + 1,
-            ..self.query(methods)
+            ..self.query(scope)
         };
         let mut rows = self.select(&query).await?;
 
         let has_more = rows.len() > limit;
         rows.truncate(limit);
         let next = if has_more { rows.last().map(|row| format_position(row.position)) } else { None };
+
+        rows.retain(|row| query.caller.is_none() || self.is_own(row));
         Ok(RequestPage { requests: rows.into_iter().map(|row| self.to_info(row)).collect(), next })
     }
 
-    pub(super) async fn show(&self, methods: String, id: Uuid) -> Result<Option<RequestInfo>, Status> {
-        let Some(row) = self.find(methods, id).await? else { return Ok(None) };
+    pub(super) async fn show(&self, scope: Scope, id: Uuid) -> Result<Option<RequestInfo>, Status> {
+        let Some(row) = self.find(scope, id).await? else { return Ok(None) };
         self.with_details(row).await.map(Some)
     }
 
     pub(super) async fn change(&self, change: Change) -> Result<RequestInfo, Status> {
-        let Change { methods, id, action } = change;
-        let row = self.find(methods, id).await?.ok_or_else(|| not_open(id))?;
+        let Change { scope, id, action } = change;
+        let row = self.find(scope, id).await?.ok_or_else(|| not_open(id))?;
+
+        // Without a rule, a local program is trusted only because it can call the methods of this server anyway.
+        if self.identity.is_none() && !self.is_own(&row) {
+            let message = "the request belongs to a service that this server does not have; call one of its workers, or use SQL";
+            return Err(Status::new(Reason::PermissionDenied, Executed::No, message));
+        }
 
         match (action, row.state) {
             (Action::Cancel, RequestState::Cancelled) => self.with_details(row).await,
@@ -95,7 +105,7 @@ impl Operator {
     }
 
     async fn cancel(&self, id: Uuid, row: &RequestRow) -> Result<RequestInfo, Status> {
-        let changed = self.store()?.cancel(row.position.record, &self.name).await;
+        let changed = self.store()?.cancel(row.position.record, self.name()).await;
         self.log_change(row, "cancel", changed)?;
 
         // Only now is the list of steps final. Another operator can have been faster, and so can the handler.
@@ -142,9 +152,14 @@ impl Operator {
         Ok(())
     }
 
-    async fn find(&self, methods: String, id: Uuid) -> Result<Option<RequestRow>, Status> {
+    async fn find(&self, scope: Scope, id: Uuid) -> Result<Option<RequestRow>, Status> {
         let mut rows =
-            self.select(&RequestQuery { id: Some(id), limit: NAMED_KEYS_MAX, ..self.query(methods) }).await?;
+            self.select(&RequestQuery { id: Some(id), limit: NAMED_KEYS_MAX, ..self.query(scope) }).await?;
+
+        // A caller can use the key of an older request as its request id.
+        if let Some(index) = rows.iter().position(|row| key_of(row.position.record) == id) {
+            return Ok(Some(rows.swap_remove(index)));
+        }
         if rows.len() <= 1 {
             return Ok(rows.pop());
         }
@@ -160,16 +175,26 @@ impl Operator {
     }
 
     async fn read_again(&self, row: &RequestRow) -> Result<Option<RequestRow>, Status> {
-        // A caller can use the key of another request as its request id.
-        let id = Some(key_of(row.position.record));
-        let query = RequestQuery { id, limit: NAMED_KEYS_MAX, ..self.query(row.open.request.method.clone()) };
-
-        Ok(self.select(&query).await?.into_iter().find(|found| found.position.record == row.position.record))
+        let scope = Scope { methods: row.open.request.method.clone(), except: Vec::new() };
+        let found = self.find(scope, key_of(row.position.record)).await?;
+        Ok(found.filter(|found| found.position.record == row.position.record))
     }
 
-    fn query(&self, methods: String) -> RequestQuery {
-        let methods = (methods != ALL_METHODS).then_some(methods);
-        RequestQuery { cluster: self.calls.cluster_name().to_owned(), methods, ..RequestQuery::default() }
+    fn query(&self, scope: Scope) -> RequestQuery {
+        RequestQuery {
+            cluster: self.calls.cluster_name().to_owned(),
+            methods: (scope.methods != ALL_METHODS).then_some(scope.methods),
+            except: scope.except,
+            ..RequestQuery::default()
+        }
+    }
+
+    fn is_own(&self, row: &RequestRow) -> bool {
+        service_of(&row.open.request.method).is_some_and(|service| self.services.contains(service))
+    }
+
+    fn name(&self) -> &str {
+        self.identity.as_ref().map_or("anonymous", Identity::as_str)
     }
 
     /// A server whose store cannot keep requests has none.
@@ -188,11 +213,12 @@ impl Operator {
             RequestState::Cancelled => std::mem::take(&mut row.last_journal),
             _ => inspection::read_entries(&self.calls.keyed.cache.records, row.position.record).await?,
         };
-        let steps = inspection::describe_steps(RequestName::of_stored(&row.open.request).key(), &entries)?;
+        let steps = inspection::describe_steps(RequestName::of_stored(&row.open.request).key(), &entries);
 
-        let shows_values = self.may_read_texts && !error_text::are_hidden();
+        let shows_texts = self.may_read_texts && self.is_own(&row);
+        let shows_values = shows_texts && !error_text::are_hidden();
         let for_reader = |step: StepInfo| StepInfo {
-            id: if self.may_read_texts { step.id } else { None },
+            id: if shows_texts { step.id } else { None },
             value: if shows_values { step.value } else { None },
             ..step
         };
@@ -201,14 +227,15 @@ impl Operator {
     }
 
     fn to_info(&self, row: RequestRow) -> RequestInfo {
+        let shows_texts = self.may_read_texts && self.is_own(&row);
         let RequestRow { position, open, state, stop, cancelled_by, .. } = row;
-        let private = |text: Option<String>| if self.may_read_texts { text } else { None };
+        let private = |text: Option<String>| if shows_texts { text } else { None };
         let runs_again = matches!(state, RequestState::Waiting | RequestState::Refused);
 
         RequestInfo {
             key: key_of(position.record),
             // With the id and guessed arguments, an anonymous caller gets the result of another one.
-            request_id: self.may_read_texts.then_some(open.request.request_id),
+            request_id: shows_texts.then_some(open.request.request_id),
             caller: private(open.request.caller().map(str::to_owned)),
             method: open.request.method,
             state,
@@ -245,7 +272,7 @@ impl Operator {
 
         tracing::warn!(
             target: Steps::LOG_TARGET,
-            operator = self.name,
+            operator = self.name(),
             action,
             method = request.method,
             caller = request.caller(),

@@ -1,6 +1,9 @@
 //! The two methods through which operators reach a server, and their rights.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock, Weak},
+};
 
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
@@ -26,9 +29,19 @@ use crate::{
 /// The number of calls of each method that use the store at once. A list reads many rows, and must leave connections to the requests.
 const CONCURRENT_CALLS_MAX: usize = 1;
 
+/// The maximum size of the arguments of these methods. Their names become a query.
+const ARGUMENT_BYTES_MAX: usize = 64 << 10;
+
 /// The link from the methods, which access rules name before the server serves, to the state that it has afterwards.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct OperatorMethods(Arc<OnceLock<(Weak<DurableCalls>, AccessRules)>>);
+pub(crate) struct OperatorMethods(Arc<OnceLock<Served>>);
+
+#[derive(Debug)]
+struct Served {
+    calls: Weak<DurableCalls>,
+    rules: AccessRules,
+    services: Arc<BTreeSet<String>>,
+}
 
 struct OperatorHandler {
     methods: OperatorMethods,
@@ -49,23 +62,27 @@ impl OperatorMethods {
         Ok(())
     }
 
-    pub(crate) fn start(&self, calls: &Arc<DurableCalls>, rules: &AccessRules) {
-        self.0.get_or_init(|| (Arc::downgrade(calls), rules.clone()));
+    pub(crate) fn start(&self, calls: &Arc<DurableCalls>, router: &Router) {
+        self.0.get_or_init(|| Served {
+            calls: Arc::downgrade(calls),
+            rules: router.access_rules().clone(),
+            services: Arc::new(router.service_names()),
+        });
     }
 }
 
 impl OperatorHandler {
     fn authorize(&self, call: &Context) -> Result<Operator, Status> {
-        let (calls, rules) = self.methods.0.get().ok_or_else(draining_error)?;
+        let Served { calls, rules, services } = self.methods.0.get().ok_or_else(draining_error)?;
         let is_direct = call.metadata().get(OPERATOR_METADATA).is_some();
-        let name = call.identity().map_or("anonymous", Identity::as_str);
 
         if self.changes && !(is_direct && rules.names_caller(CHANGE_METHOD, call)) {
             return Err(change_denied(call.identity(), is_direct));
         }
         Ok(Operator {
             calls: calls.upgrade().ok_or_else(draining_error)?,
-            name: name.to_owned(),
+            identity: call.identity().cloned(),
+            services: Arc::clone(services),
             may_read_texts: is_direct && rules.may_read_error_texts(READ_METHOD, call),
         })
     }
@@ -81,8 +98,8 @@ impl Handler for OperatorHandler {
             return Ok(Box::pin(async move {
                 let _permit = room.await;
                 match read {
-                    Read::List { methods, filter } => encode(&operator.list(methods, filter).await?),
-                    Read::Show { methods, id } => encode(&operator.show(methods, id).await?),
+                    Read::List { scope, filter } => encode(&operator.list(scope, filter).await?),
+                    Read::Show { scope, id } => encode(&operator.show(scope, id).await?),
                 }
             }));
         }
@@ -120,6 +137,14 @@ fn change_denied(caller: Option<&Identity>, is_direct: bool) -> Status {
 }
 
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Status> {
+    if payload.len() > ARGUMENT_BYTES_MAX {
+        let message = format!(
+            "call rejected: its names and filters have {} bytes, more than {ARGUMENT_BYTES_MAX}",
+            payload.len()
+        );
+        return Err(Status::new(Reason::MessageTooLarge, Executed::No, message));
+    }
+
     Codec::Json.decode(payload).map_err(|error| {
         let message = format!("cannot decode the arguments of {} bytes: {error}", payload.len());
         Status::new(Reason::UndecodableArguments, Executed::No, message)
