@@ -1,37 +1,23 @@
-//! Sends claims. Those that arrive during the commit of an earlier one share the next transaction, as in a group commit.
+//! Sends claims. Those of concurrent first attempts share a transaction.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use rpcnet::{
-    store::{Claim, RecordId},
-    workspace::{Batch, Batches},
-};
+use rpcnet::store::{Claim, RecordId};
 use sqlx::postgres::PgRow;
-use tokio::{
-    sync::Mutex,
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::time::{Instant, timeout_at};
 
-use super::{PostgresSettings, database::Database, requests::PIN};
+use super::{PostgresSettings, database::Database, group_commit::GroupCommit, requests::PIN};
 use crate::{
     connections::last_row,
     error::DatabaseError,
     sql::{NOW_MICROS, interval, uuid},
 };
 
-/// The longest wait for the previous batch. A commit usually takes less. If it is stuck, later claims use other connections.
-const BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
-
-/// The part of the store's timeout after which a batch is split: 100 ms by default. One of its claims can be waiting for a lock.
-const BATCH_TIMEOUT_DIVISOR: u32 = 20;
-
 pub(super) struct Claims {
     database: Database,
     settings: PostgresSettings,
     secret: u128,
-    batches: Batches<ClaimArguments, Outcome>,
-    /// Held while a batch runs.
-    running: Mutex<()>,
+    first_attempts: Arc<GroupCommit<ClaimArguments>>,
 }
 
 /// The arguments of the function `claim` that differ between requests.
@@ -52,12 +38,6 @@ pub(super) enum NewRecord {
     Remove,
     /// Keeps it if the store has all records since this time, in Unix microseconds by the clock of the database.
     KeepIfCompleteSince(i64),
-}
-
-struct Outcome {
-    /// `None` if the claim must be sent alone.
-    row: Option<Result<PgRow, DatabaseError>>,
-    may_have_run: bool,
 }
 
 impl ClaimArguments {
@@ -81,7 +61,7 @@ impl ClaimArguments {
 
 impl Claims {
     pub(super) fn new(database: Database, settings: PostgresSettings, secret: u128) -> Arc<Self> {
-        Arc::new(Self { database, settings, secret, batches: Batches::default(), running: Mutex::new(()) })
+        Arc::new(Self { first_attempts: GroupCommit::new(database.clone(), 1), database, settings, secret })
     }
 
     /// Sends the claim of a retry in its own transaction. Its row also has `is_kept` for a new record, the clock of the database in
@@ -121,64 +101,23 @@ impl Claims {
         claim: ClaimArguments,
         may_have_run: &mut bool,
     ) -> Result<PgRow, DatabaseError> {
-        let deadline = Instant::now() + self.database.timeout;
-
-        *may_have_run = true;
-        let outcome = self.batches.add(claim, |batch| Arc::clone(self).run_batch(batch)).await;
-        let outcome = outcome.map_err(|_| DatabaseError::NoConnection)?;
-        *may_have_run = outcome.may_have_run;
-
-        if let Some(row) = outcome.row {
-            return row;
-        }
-        let alone = timeout_at(deadline, self.send(&[claim], may_have_run)).await;
-        alone.unwrap_or(Err(DatabaseError::Timeout(self.database.timeout))).and_then(last_row)
-    }
-
-    async fn run_batch(self: Arc<Self>, batch: Batch<ClaimArguments, Outcome>) {
-        let running = timeout(BATCH_WAIT_MAX, self.running.lock()).await;
-        let mut entries = batch.close().await;
-        if entries.is_empty() {
-            return;
-        }
-
-        // Two servers can claim the same requests. With the same order, their transactions cannot deadlock.
-        entries.sort_by_key(|(claim, _)| claim.record);
-        let (claims, senders): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
-
-        let mut may_have_run = false;
-        let mut rows = self.send(&claims, &mut may_have_run).await;
-        drop(running);
-
-        for sender in senders.into_iter().rev() {
-            let row = match &mut rows {
-                Ok(rows) => Some(rows.pop().ok_or(DatabaseError::Protocol)),
-                // One claim can be the cause, for example with a lock on its row.
-                Err(error) if claims.len() > 1 && error.code().is_some() && !error.is_starting() => None,
-                Err(error) => Some(Err(error.clone())),
-            };
-            // Sending fails if the claim was cancelled. It then counts as lost.
-            let _ = sender.send(Outcome { row, may_have_run });
-        }
-    }
-
-    /// Runs the claims of first attempts in one transaction. Its last rows are their results.
-    async fn send(
-        &self,
-        claims: &[ClaimArguments],
-        may_have_run: &mut bool,
-    ) -> Result<Vec<PgRow>, DatabaseError> {
         let Database { connections, timeout, .. } = &self.database;
+        let deadline = Instant::now() + *timeout;
 
-        let mut query = self.query(claims, "false") + &self.pin_sql(claims);
-        if claims.len() > 1 {
-            // The last statement has no such timeout. If that expired just before the commit, it would end the wait for the standby.
-            let millis = (*timeout / BATCH_TIMEOUT_DIVISOR).as_millis().max(1);
-            query = format!(
-                "SET LOCAL statement_timeout = {millis}; {query}; SET LOCAL statement_timeout TO DEFAULT; SELECT WHERE false"
-            );
+        let this = Arc::clone(self);
+        let to_sql = move |claims: &[ClaimArguments]| this.first_attempts_sql(claims);
+        if let Some(row) = self.first_attempts.run(claim.record, claim, to_sql, may_have_run).await? {
+            return Ok(row);
         }
-        connections.run_tracked(&query, *timeout, may_have_run).await
+
+        let statements = self.first_attempts_sql(&[claim]);
+        let alone = timeout_at(deadline, connections.run_tracked(&statements, *timeout, may_have_run)).await;
+        alone.unwrap_or(Err(DatabaseError::Timeout(*timeout))).and_then(last_row)
+    }
+
+    /// Returns the statements whose last rows are the results of the claims.
+    fn first_attempts_sql(&self, claims: &[ClaimArguments]) -> String {
+        self.query(claims, "false") + &self.pin_sql(claims)
     }
 
     /// Returns the further statement that pins the records which the claims of durable requests have got. It has no rows.

@@ -11,16 +11,17 @@
 //! | `state`, `response` | `journal`, and the entry |
 //! | `ends_at` | infinity, so that `expire` of each release keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
 
-use rpcnet::store::{JournalEntry, RecordId, StoreError};
+use rpcnet::store::{Claim, JournalEntry, RecordId, StoreError, StoredResponse};
 use sqlx::Row;
 
 use super::{
     database::Database,
+    fast_path::FastPath,
     losses::last_loss_sql,
     requests::{IS_PINNED, Requests},
 };
 use crate::{
-    error::DatabaseError,
+    error::{DatabaseError, within},
     sql::{NOW_MICROS, bytea, uuid},
 };
 
@@ -36,36 +37,70 @@ const BELONGS: &str = "r.id = j.fingerprint AND r.fingerprint = j.value_fingerpr
 pub(super) async fn write(
     database: &Database,
     requests: &Requests,
+    fast_path: &FastPath,
     entry: &JournalEntry,
 ) -> Result<(), StoreError> {
-    let schema = &database.schema;
+    if entry.opens.is_some() {
+        requests.install().await?;
+    }
+
+    let write = async {
+        if requests.installed.initialized()
+            && let Some(call) = fast_call(requests, entry)
+            && fast_path.try_call(entry.record, &call).await?
+        {
+            return Ok::<_, DatabaseError>(true);
+        }
+        Ok(database.run(&write_sql(&database.schema, requests, entry)).await?.try_get(0)?)
+    };
+
+    let is_held = within(database.timeout, write).await?;
+    if is_held { Ok(()) } else { Err(StoreError::Fenced) }
+}
+
+/// Returns the call of a function of `fast_path.sql`, if there is one for this kind of entry.
+fn fast_call(requests: &Requests, entry: &JournalEntry) -> Option<String> {
+    let JournalEntry { record, fence, index, .. } = *entry;
+    let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
+    let arguments =
+        format!("{}, {fence}, {id}, {last_id}, {}", uuid(record.to_bits()), bytea(Some(&entry.bytes)));
+
+    match (&entry.rollback_record, &entry.opens) {
+        (None, None) => Some(format!("try_append({arguments})")),
+        (Some((claim, response)), Some(request)) => Some(format!(
+            "try_open({arguments}, {}, {}, {})",
+            key_columns_sql(claim),
+            response_sql(response),
+            requests.open_values_sql(request),
+        )),
+        _ => None,
+    }
+}
+
+/// Returns the general statement, which waits for the lock of the record, and can replace entries. Its result is false for a fenced run.
+fn write_sql(schema: &str, requests: &Requests, entry: &JournalEntry) -> String {
     let JournalEntry { record, fence, index, .. } = *entry;
     let (id, last_id) = (entry_id(record, index), entry_id(record, u16::MAX));
 
     let rollback_record = entry.rollback_record.as_ref().map_or_else(String::new, |(claim, response)| {
         format!(
             ", rollback_record AS (INSERT INTO {schema}.records \
-                 SELECT {}, {}, {}, 0, 0, clock_timestamp(), clock_timestamp() + kept_for, kept_for, false, 'responded', {} FROM held \
+                 SELECT {}, 0, 0, clock_timestamp(), clock_timestamp() + kept_for, kept_for, false, 'responded', {} FROM held \
                  ON CONFLICT (id) DO UPDATE \
                  SET ends_at = excluded.ends_at, kept_for = excluded.kept_for, state = excluded.state, response = excluded.response)",
-            uuid(claim.record.to_bits()),
-            uuid(claim.fingerprint.to_bits()),
-            uuid(claim.value_fingerprint.to_bits()),
-            bytea(Some(&response.to_bytes())),
+            key_columns_sql(claim),
+            response_sql(response),
         )
     });
 
     // A worker can have been paused until its record has lost its pin. Its request would then be open, and expire.
     let (is_pinned, opened) = match &entry.opens {
-        Some(request) => {
-            requests.install().await?;
-            (IS_PINNED, requests.open_sql(request))
-        }
+        Some(request) => (IS_PINNED, requests.open_sql(request)),
         None => ("true", String::new()),
     };
 
     // The lock keeps a rerun from starting before it can read the entry. In a first run, other entries are those of a removed record.
-    let statements = format!(
+    format!(
         "SET LOCAL lock_timeout = '500ms'; \
          WITH held AS (SELECT * FROM {schema}.records WHERE id = {} AND fence = {fence} AND state <> 'responded' AND {is_pinned} \
              FOR SHARE), \
@@ -80,10 +115,18 @@ pub(super) async fn write(
          {rollback_record} {opened} SELECT EXISTS (SELECT FROM held)",
         uuid(record.to_bits()),
         bytea(Some(&entry.bytes)),
-    );
+    )
+}
 
-    let is_held = database.run(&statements).await?.try_get(0).map_err(DatabaseError::from)?;
-    if is_held { Ok(()) } else { Err(StoreError::Fenced) }
+/// Returns the first three columns of a record.
+fn key_columns_sql(claim: &Claim) -> String {
+    [claim.record.to_bits(), claim.fingerprint.to_bits(), claim.value_fingerprint.to_bits()]
+        .map(uuid)
+        .join(", ")
+}
+
+fn response_sql(response: &StoredResponse) -> String {
+    bytea(Some(&response.to_bytes()))
 }
 
 pub(super) async fn read(database: &Database, record: RecordId) -> Result<Vec<Vec<u8>>, DatabaseError> {

@@ -4,6 +4,8 @@ mod claims;
 mod commit;
 mod database;
 mod durability;
+mod fast_path;
+mod group_commit;
 mod history;
 mod journal;
 mod losses;
@@ -325,7 +327,8 @@ impl RecordStore for PostgresStore {
 
 impl JournalStore for PostgresStore {
     fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
-        Box::pin(journal::write(&self.records.database, &self.records.requests, entry))
+        let Records { database, requests, fast_path, .. } = &*self.records;
+        Box::pin(journal::write(database, requests, fast_path, entry))
     }
 
     fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {

@@ -13,6 +13,7 @@ use super::{
     claims::{ClaimArguments, Claims, NewRecord},
     database::Database,
     durability,
+    fast_path::FastPath,
     history::{self, Timeline},
     journal, losses,
     lost_claims::LostClaims,
@@ -39,6 +40,7 @@ pub(super) struct Records {
     pub(super) database: Database,
     pub(super) renewals: Renewals,
     pub(super) requests: Requests,
+    pub(super) fast_path: FastPath,
     claims: Arc<Claims>,
     timeline: Option<Timeline>,
     lost_claims: LostClaims,
@@ -71,6 +73,7 @@ impl Records {
             claims: Claims::new(database.clone(), settings, secret),
             renewals: Renewals::start(database.clone(), settings.lease),
             requests: Requests::new(database.clone(), settings.lease),
+            fast_path: FastPath::new(database.clone()),
             timeline: None,
             database,
             lost_claims: LostClaims::default(),
@@ -191,10 +194,18 @@ impl Records {
 
         let finish =
             format!("finish({}, {fence}, '{state}', {})", uuid(record.to_bits()), bytea(response.as_deref()));
-        match self.database.call(&finish).await?.try_get(0) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(StoreError::Fenced),
-            Err(_) => Err(StoreError::UnknownFormat),
+
+        let write = async {
+            let has_fast_path = self.requests.installed.initialized();
+            if has_fast_path && self.fast_path.try_call(record, &format!("try_{finish}")).await? {
+                return Ok(Some(true));
+            }
+            self.database.call(&finish).await.map(|row| row.try_get(0).ok())
+        };
+        match within(self.database.timeout, write).await? {
+            Some(true) => Ok(()),
+            Some(false) => Err(StoreError::Fenced),
+            None => Err(StoreError::UnknownFormat),
         }
     }
 

@@ -26,7 +26,12 @@ use crate::{
 /// A part of its own, because a new version of the records would lock out earlier releases.
 pub(super) const SCHEMA: Schema = Schema {
     part: "requests",
-    steps: &[concat!(include_str!("requests_v1.sql"), include_str!("cancel_v1.sql"))],
+    steps: &[concat!(
+        include_str!("requests_v1.sql"),
+        include_str!("cancel_v1.sql"),
+        "\n",
+        include_str!("fast_path.sql")
+    )],
 };
 
 /// The value of `check_at` that keeps a record. Infinity would be mistaken for an entry of a journal.
@@ -53,7 +58,7 @@ const FINGERPRINTS: &str =
 pub(super) struct Requests {
     database: Database,
     lease: Duration,
-    installed: OnceCell<()>,
+    pub(super) installed: OnceCell<()>,
     /// The time of the pin after which the next sweep continues, in Unix microseconds.
     swept_until: AtomicI64,
 }
@@ -72,7 +77,17 @@ impl Requests {
 
     /// Returns the part of a `WITH` that stores a request, if the query `held` has its record.
     pub(super) fn open_sql(&self, request: &DurableRequest) -> String {
-        let schema = &self.database.schema;
+        format!(
+            ", opened AS (INSERT INTO {}.requests \
+                 (id, opened_at, cluster, method, request_id, caller, arguments, trace, run_at, method_id, owner, identity) \
+                 SELECT id, clock_timestamp(), {} FROM held ON CONFLICT (id) DO NOTHING)",
+            self.database.schema,
+            self.open_values_sql(request),
+        )
+    }
+
+    /// Returns the values that [`open_sql`](Self::open_sql) stores, which are also the last arguments of the function `try_open`.
+    pub(super) fn open_values_sql(&self, request: &DurableRequest) -> String {
         let name =
             |identity: &Option<Identity>| bytea(identity.as_ref().map(|name| name.as_str().as_bytes()));
 
@@ -88,12 +103,7 @@ impl Requests {
             name(&request.owner),
             name(&request.identity),
         ];
-        format!(
-            ", opened AS (INSERT INTO {schema}.requests \
-                 (id, opened_at, cluster, method, request_id, caller, arguments, trace, run_at, method_id, owner, identity) \
-                 SELECT id, clock_timestamp(), {} FROM held ON CONFLICT (id) DO NOTHING)",
-            values.join(", ")
-        )
+        values.join(", ")
     }
 
     pub(super) async fn find_open(&self, record: RecordId) -> Result<Option<OpenRequest>, DatabaseError> {

@@ -1,6 +1,7 @@
 //! The open requests of durable methods. The test plays their handlers, and moves their times with SQL.
 
 mod operator;
+mod shared_writes;
 
 use std::{fmt::Display, sync::Arc};
 
