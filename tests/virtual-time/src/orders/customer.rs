@@ -7,8 +7,8 @@ use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    sellers::Sellers,
-    services::{CheckoutClient, Row, ShopError, TIERS, is_declined},
+    rows::OrderRows,
+    services::{CheckoutClient, Row, ShopError, is_declined},
 };
 use crate::Metric;
 
@@ -30,15 +30,18 @@ pub struct Order {
     was_postponed: bool,
 }
 
+pub(super) fn request_id(order: u32) -> Uuid {
+    Uuid::from_u128(u128::from(1 + order / CUSTOMERS))
+}
+
 /// Retries until the method responds. The clients belong to the customers in turn, and each retry uses the next one of its customer.
 pub async fn place(clients: &[ResilientClient], number: u32, outage: Duration) -> Order {
-    let request_id = Uuid::from_u128(u128::from(1 + number / CUSTOMERS));
     let started_at = Instant::now();
     let (mut retries, mut was_incomplete) = (0, false);
 
     loop {
         let client = &clients[(number as usize + retries * CUSTOMERS as usize) % clients.len()];
-        let result = CheckoutClient::new(client.clone()).place(request_id, number).await;
+        let result = CheckoutClient::new(client.clone()).place(request_id(number), number).await;
 
         match result.as_ref().err().and_then(CallError::reason) {
             Some(reason) if started_at.elapsed() < outage + PATIENCE => {
@@ -75,34 +78,18 @@ impl Order {
     /// Describes the order unless it has the right response, one row per tier and the rows of its sellers, or none if its card is declined.
     pub fn violation(&self, rows: &[Row]) -> Option<Violation> {
         let Self { number, result, .. } = self;
-        let rows = rows.iter().filter(|row| row.order == *number).cloned();
-        let (mut found, of_sellers): (Vec<_>, Vec<_>) = rows.partition(|row| TIERS.contains(&&*row.tier));
-        found.sort();
-
-        let cents = found.first().map_or(0, |row| row.cents);
-        let expected =
-            TIERS.map(|tier| Row { tier: tier.to_owned(), order: *number, charge: *number, cents, step: 0 });
-
-        let sellers = Sellers::of_order(*number);
-        let has_allowed_holds = sellers.allow(&of_sellers, cents);
+        let rows = OrderRows::select(*number, rows);
 
         let is_right = match result {
-            Ok(row) => {
-                *row == expected[0] && found == expected && has_allowed_holds && sellers.are_paid(&of_sellers)
-            }
-            Err(CallError::App(ShopError::Declined)) => {
-                is_declined(*number) && found.is_empty() && of_sellers.is_empty()
-            }
+            Ok(row) => rows.receipt() == Some(row),
+            Err(CallError::App(ShopError::Declined)) => is_declined(*number) && rows.is_empty(),
             Err(_) => false,
         };
         let can_finish = self.is_unfinished()
             && result.as_ref().is_err_and(|error| error.code() != Some(Code::FailedPrecondition))
-            && found.is_sorted_by(|first, second| first < second)
-            && found.iter().all(|row| expected.contains(row))
-            && has_allowed_holds;
+            && rows.can_finish();
 
-        found.extend(of_sellers);
-        let text = format!("order {number} has the result {result:?} and the rows {found:?}");
+        let text = format!("order {number} has the result {result:?} and the rows {rows}");
         (!is_right).then_some(Violation { can_finish, text })
     }
 }

@@ -4,5 +4,7 @@
 //! The program `resilience` runs it in virtual time, and `faults` as real processes with PostgreSQL and with Redis.
 
 pub mod customer;
+pub mod durable;
+mod rows;
 mod sellers;
 pub mod services;

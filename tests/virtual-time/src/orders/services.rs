@@ -3,6 +3,7 @@
 #![expect(deprecated, reason = "tests `step` and `record_step`")]
 
 use std::{
+    fmt::Display,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -21,16 +22,24 @@ use super::sellers::{HOLD, Sellers, capture_tier};
 
 /// The services of the shop, in the order of their calls.
 pub const TIERS: [&str; 3] = ["checkout", "payment", "shipping"];
+/// The index of checkout in [`TIERS`].
+pub const CHECKOUT: usize = 0;
+/// The index of payment.
+pub const PAYMENT: usize = 1;
+/// The index of shipping.
+pub const SHIPPING: usize = 2;
 
 /// The time before and after a commit, in which a fault can hit.
-const WORK: Duration = Duration::from_millis(30);
+pub(super) const WORK: Duration = Duration::from_millis(30);
 
 /// The error of each method.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
 pub enum ShopError {
     /// The card is not accepted.
+    #[error("the card was declined")]
     Declined,
     /// A nested call or the database has failed.
+    #[error("{0}")]
     Failed(String),
 }
 
@@ -40,6 +49,12 @@ impl From<CallError<Self>> for ShopError {
             CallError::App(error) => error,
             other => Self::Failed(format!("{other:?}")),
         }
+    }
+}
+
+impl<E: Display> From<StepError<E>> for ShopError {
+    fn from(error: StepError<E>) -> Self {
+        Self::failed(error)
     }
 }
 
@@ -76,7 +91,7 @@ pub(super) fn is_declined(order: u32) -> bool {
 }
 
 /// Returns a number that differs between the request ids of the steps of an order.
-fn number_of(request_id: Uuid) -> u32 {
+pub fn number_of(request_id: Uuid) -> u32 {
     request_id.as_fields().0
 }
 
@@ -87,7 +102,7 @@ pub(super) trait Checkout {
 }
 
 #[rpc_trait]
-trait Payment {
+pub(super) trait Payment {
     #[rpc(on_unknown = "rerun")]
     async fn charge(
         &self,
@@ -113,7 +128,7 @@ trait Payment {
 }
 
 #[rpc_trait]
-trait Shipping {
+pub(super) trait Shipping {
     #[rpc(on_unknown = "rerun")]
     async fn ship(
         &self,

@@ -12,6 +12,7 @@
 mod args;
 mod carts;
 mod cluster;
+mod durable;
 mod exactly_once;
 mod load;
 mod no_harm;
@@ -20,7 +21,7 @@ mod scenario;
 mod scenarios;
 mod shop;
 
-use std::process::ExitCode;
+use std::{ops::Range, process::ExitCode};
 
 use clap::Parser;
 use rpcnet_simulators::{
@@ -30,9 +31,19 @@ use rpcnet_simulators::{
 use self::{
     args::Args,
     cluster::{LoadTestCluster, ServerLimits},
-    scenario::{Scenario, ScenarioFuture, in_virtual_time, run_scenario},
+    scenario::{Scenario, ScenarioFuture, discard_logs, in_virtual_time, run_scenario},
     scenarios::SCENARIOS,
 };
+
+/// The name and the description of a scenario that takes `--seeds`, and its function.
+type Sweep = (&'static str, &'static str, fn(Range<u64>) -> Report);
+
+const SWEEPS: [Sweep; 4] = [
+    (no_harm::SCENARIO.name, no_harm::SCENARIO.description, no_harm::run_seeds),
+    (orders::NAME, "the shops of `no-harm`", orders::run_seeds),
+    (carts::NAME, "the routed methods of `no-harm`", carts::run_seeds),
+    (durable::ORDERS.name, durable::ORDERS.description, durable::run_seeds),
+];
 
 fn main() -> ExitCode {
     match run(&Args::parse()) {
@@ -48,26 +59,12 @@ fn main() -> ExitCode {
 /// Runs the selected scenarios in virtual time. Returns whether all goals are met.
 fn run(args: &Args) -> Result<bool, String> {
     if let Some(seeds) = &args.seeds {
-        if args.scenario.as_deref() == Some(orders::NAME) {
-            let report = orders::run_seeds(seeds.clone());
-            return Ok(print_report(orders::NAME, "the shops of `no-harm`", seeds.start, &report));
-        }
-        if args.scenario.as_deref() == Some(carts::NAME) {
-            let report = carts::run_seeds(seeds.clone());
-            return Ok(print_report(carts::NAME, "the routed methods of `no-harm`", seeds.start, &report));
-        }
-
-        let scenario = no_harm::SCENARIO;
-        if args.scenario.as_deref() != Some(scenario.name) {
-            return Err(format!(
-                "--seeds needs --scenario {}, {} or {}",
-                scenario.name,
-                orders::NAME,
-                carts::NAME
-            ));
-        }
-        let report = no_harm::run_seeds(seeds.clone());
-        return Ok(print_report(scenario.name, scenario.description, seeds.start, &report));
+        let name = args.scenario.as_deref().unwrap_or_default();
+        let Some((_, description, run_seeds)) = SWEEPS.iter().find(|sweep| sweep.0 == name) else {
+            let names = SWEEPS.map(|(name, ..)| name).join(", ");
+            return Err(format!("--seeds needs --scenario with one of {names}"));
+        };
+        return Ok(print_report(name, description, seeds.start, &run_seeds(seeds.clone())));
     }
 
     let mut met = true;

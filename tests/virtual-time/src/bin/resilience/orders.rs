@@ -16,11 +16,11 @@ use rpcnet::Context;
 use rpcnet_app::testkit::{TestApp, TestCluster, TestClusterExt, TestStore};
 use rpcnet_simulators::orders::{
     customer::{self, CUSTOMERS, Order, Violation},
-    services::{Database, Row, ShopError, TIERS, wire},
+    services::{CHECKOUT, Database, Row, ShopError, TIERS, wire},
 };
 use tokio::time::sleep;
 
-use crate::{Report, in_virtual_time, sweep};
+use crate::{Report, discard_logs, in_virtual_time, sweep};
 
 /// The name with which `--seeds` runs only this part of `no-harm`.
 pub(crate) const NAME: &str = "orders";
@@ -35,8 +35,6 @@ const FAULT_MILLIS_MAX: u64 = 15_000;
 /// One in this many shops has an outage of a whole tier. They take most of the time of a run.
 const SHOPS_PER_OUTAGE: u8 = 8;
 const OUTAGE_MAX: Duration = Duration::from_secs(3600);
-
-const CHECKOUT: usize = 0;
 
 /// The faults and the stores of one shop.
 struct Shop {
@@ -92,8 +90,7 @@ impl Shop {
 /// Runs the seeds on all cores.
 pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
     let run = |&seed: &u64| {
-        let is_quiet = std::env::var_os("RUST_LOG").is_none();
-        let _no_logs = is_quiet.then(|| tracing::dispatcher::set_default(&tracing::Dispatch::none()));
+        let _no_logs = discard_logs();
         in_virtual_time(seed, run_shop(seed))
     };
     let (orders, violations): (Vec<_>, Vec<_>) =
@@ -230,9 +227,9 @@ impl Worker {
 
 /// The connection of one process to the records and the rows.
 #[derive(Clone)]
-struct ShopDatabase {
-    records: Option<TestStore>,
-    rows: Arc<Mutex<Vec<Row>>>,
+pub(crate) struct ShopDatabase {
+    pub(crate) records: Option<TestStore>,
+    pub(crate) rows: Arc<Mutex<Vec<Row>>>,
 }
 
 impl Database for ShopDatabase {

@@ -3,6 +3,7 @@
 use std::{future::Future, pin::Pin};
 
 use rpcnet_simulators::Report;
+use tracing::dispatcher::{DefaultGuard, Dispatch, set_default};
 
 /// A scenario by name.
 #[derive(Debug)]
@@ -27,6 +28,11 @@ pub(crate) type ScenarioFuture = Pin<Box<dyn Future<Output = Report>>>;
 /// Panics if it is called within a tokio runtime.
 pub(crate) fn run_scenario(scenario: &Scenario, seed: u64) -> Report {
     in_virtual_time(seed, async { (scenario.run)(seed).await })
+}
+
+/// Discards the logs of this thread while the guard lives, unless `RUST_LOG` is set.
+pub(crate) fn discard_logs() -> Option<DefaultGuard> {
+    std::env::var_os("RUST_LOG").is_none().then(|| set_default(&Dispatch::none()))
 }
 
 pub(crate) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {

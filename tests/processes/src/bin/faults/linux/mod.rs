@@ -38,7 +38,7 @@ enum Child {
     #[command(long_flag = "app", hide = true)]
     App { log: PathBuf },
     #[command(long_flag = "shop", hide = true)]
-    Shop { database_url: String },
+    Shop(orders::worker::Args),
 }
 
 /// A scenario with real processes, by name.
@@ -58,6 +58,7 @@ type ProcessScenarioFuture = Pin<Box<dyn Future<Output = Result<Report, String>>
 const PROCESS_SCENARIOS: &[ProcessScenario] = &[
     black_hole::SCENARIO,
     deployments::SCENARIO,
+    orders::durable::SCENARIO,
     kill::SCENARIO,
     orders::WITH_POSTGRES,
     orders::WITH_REDIS,
@@ -72,7 +73,7 @@ pub(crate) fn main() -> Result<ExitCode, String> {
     match &args.child {
         Some(Child::Worker { label, seed, seed_addr }) => Ok(worker::main(label, *seed, seed_addr)),
         Some(Child::App { log }) => Ok(deployments::app(log)),
-        Some(Child::Shop { database_url }) => Ok(orders::main(database_url)),
+        Some(Child::Shop(args)) => Ok(orders::worker::main(args)),
         None => run_scenarios(&args),
     }
 }

@@ -18,13 +18,16 @@ use std::time::Duration;
 
 use rpcnet_cluster::LoadBalancing;
 
-use super::{HandlerBehavior, Scenario, SimulatedHandler, exactly_once, load, no_harm};
+use super::{HandlerBehavior, Scenario, SimulatedHandler, durable, exactly_once, load, no_harm};
 
 /// All scenarios, sorted by name.
 pub(crate) const SCENARIOS: &[Scenario] = &[
     black_hole::SCENARIO,
     broken_worker::SCENARIO,
     business_errors::SCENARIO,
+    durable::BACKLOG,
+    durable::ORDERS,
+    durable::OUTBOX,
     exactly_once::SCENARIO,
     fast_failer::SCENARIO,
     hedging::SCENARIO,
