@@ -21,7 +21,7 @@ const UNCOVERED_MAX: Duration = MINUTE.saturating_mul(2);
 pub(super) struct Faults {
     /// The tier and the time of each kill, pause and stop of a store. Only a pause has a duration.
     pub(super) interruptions: Vec<(usize, Range<Duration>)>,
-    /// The time in which checkout could not get an answer. It is empty for an outage in which the service still answers.
+    /// The time of the outage. Each cause can keep a run from reaching a step, or that step from its service.
     pub(super) outage: Range<Duration>,
 }
 

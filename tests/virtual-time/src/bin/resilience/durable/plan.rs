@@ -67,10 +67,10 @@ impl Plan {
         };
 
         // The processor time of a shop grows with its virtual time, so few shops have the longest outages.
-        let duration = match random.u8(..100) {
+        let duration = match random.u8(..200) {
             0 => DAY,
             1 | 2 => HOUR + (DAY - HOUR).mul_f64(random.f64().powi(3)),
-            3..=32 => MINUTE + (HOUR - MINUTE).mul_f64(random.f64().powi(2)),
+            3..=62 => MINUTE + (HOUR - MINUTE).mul_f64(random.f64().powi(2)),
             _ => MINUTE.mul_f64(random.f64()),
         };
 
@@ -85,6 +85,6 @@ impl Plan {
 
     /// Gossip would take most of the processor time of a longer outage.
     pub(super) fn has_gossip(&self) -> bool {
-        self.outage.duration < MINUTE
+        self.outage.duration < MINUTE / 4
     }
 }

@@ -76,7 +76,7 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
     ]);
     Report {
         setup: format!(
-            "{ORDERS} orders per shop; 3 tiers of 2 apps, which are killed, paused or deployed; one outage of a tier, a store, a query or a release, without gossip from 1 min on"
+            "{ORDERS} orders per shop; 3 tiers of 2 apps, which are killed, paused or deployed; one outage of a tier, a store, a query or a release, without gossip from 15 s on"
         ),
         reference: "none published",
         metrics,
@@ -136,9 +136,7 @@ impl Run {
         let (shop, Outage { cause, duration, .. }) = (&self.shop, self.plan.outage);
         sleep_until(self.outage_at).await;
 
-        if !matches!(cause, Cause::Broken(_) | Cause::FailingQuery) {
-            self.faults.borrow_mut().outage = shop.now()..shop.now() + duration;
-        }
+        self.faults.borrow_mut().outage = shop.now()..shop.now() + duration;
         match cause {
             Cause::Down(_) => {}
             Cause::StoreDown(tier) => {
