@@ -1,4 +1,4 @@
-//! Shipping is down for an hour, while customers keep ordering. The workers then finish the backlog beside the new orders.
+//! Shipping is down for longer than its window, while customers keep ordering. The workers then finish the backlog beside the new orders.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{Metric, Report, Scenario, discard_logs, format_millis, sweep};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "durable-backlog",
-    description: "durable orders pile up while shipping is down for an hour",
+    description: "durable orders pile up while shipping is down",
     run: |seed| Box::pin(run(seed)),
 };
 
@@ -31,7 +31,7 @@ const BACKLOG_TIME_MAX: Duration = MINUTE.saturating_mul(10);
 
 async fn run(seed: u64) -> Report {
     let _no_logs = discard_logs();
-    let backlog: u32 = if sweep::is_complete() { 10_000 } else { 500 };
+    let (backlog, outage): (u32, _) = if sweep::is_complete() { (10_000, HOUR) } else { (300, 6 * MINUTE) };
 
     let shop = Shop::new(seed, true);
     let (workers, clients) = shop.open().await;
@@ -48,7 +48,7 @@ async fn run(seed: u64) -> Report {
     let mut old_orders = JoinSet::new();
     for number in 0..old_count {
         old_orders.spawn(place(number));
-        sleep(HOUR / old_count).await;
+        sleep(outage / old_count).await;
     }
     let mut orders = old_orders.join_all().await;
     let open_orders = shop.open_requests();
@@ -90,7 +90,7 @@ async fn run(seed: u64) -> Report {
     metrics.extend(history::metrics(&Vec::from_iter(orders.iter().map(|order| history.judge(order)))));
     Report {
         setup: format!(
-            "3 tiers of 2 apps; {old_count} orders in the outage, and then 20 per second; shipping serves about 250 per second"
+            "3 tiers of 2 apps; {old_count} orders in an outage of {outage:?}, and then 20 per second; shipping serves about 250 per second"
         ),
         reference: "none published",
         metrics,

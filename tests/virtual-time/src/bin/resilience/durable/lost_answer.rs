@@ -23,6 +23,17 @@ pub(super) struct Faults {
     pub(super) interruptions: Vec<(usize, Range<Duration>)>,
     /// The time of the outage. Each cause can keep a run from reaching a step, or that step from its service.
     pub(super) outage: Range<Duration>,
+    /// The tiers whose store is stopped during the outage.
+    pub(super) tiers_without_store: Vec<usize>,
+}
+
+/// A step that has stayed unanswered for longer than the window.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LostAnswer {
+    /// Whether the books of its service have its row.
+    pub(super) has_effect: bool,
+    /// Whether no fault has interrupted a call. Its service had no store, and has reported an unknown outcome.
+    pub(super) was_sent_without_store: bool,
 }
 
 /// One keyed call of a step.
@@ -32,7 +43,7 @@ struct Attempt {
     answer: Option<Answer>,
 }
 
-/// Returns the step that keeps an order open, if it is such a step. Otherwise returns the condition that it lacks.
+/// Proves that such a step keeps an order open, or returns the condition that it lacks.
 ///
 /// `commits` has the times in the books of the services.
 pub(super) fn prove(
@@ -40,7 +51,7 @@ pub(super) fn prove(
     commits: &BTreeMap<u32, Duration>,
     faults: &Faults,
     window: Duration,
-) -> Result<KeyedStep, &'static str> {
+) -> Result<LostAnswer, &'static str> {
     let step = refused_step(entries).ok_or("its last run has no refused step")?;
     let attempts = attempts_of(entries, step);
 
@@ -48,7 +59,9 @@ pub(super) fn prove(
     let (earlier, later) = attempts.split_at(refusal.expect("the last run was refused"));
     let refused_at = later[0].time.end;
 
-    let lost = earlier.iter().find(|attempt| faults.can_have_lost(attempt, step.tier));
+    let is_interrupted = |attempt: &Attempt| faults.can_have_lost(attempt, step.tier);
+    let lost =
+        earlier.iter().find(|attempt| is_interrupted(attempt) || faults.lacks_store(attempt, step.tier));
     let sent_at = lost.ok_or("no fault has lost an answer of its step")?.time.start;
 
     // Each commit and each rejection starts the window again.
@@ -62,10 +75,17 @@ pub(super) fn prove(
     if covered + UNCOVERED_MAX < window {
         return Err("no outage has kept its step from an answer within the window");
     }
-    Ok(step)
+    let has_effect = commits.contains_key(&step.id);
+    Ok(LostAnswer { has_effect, was_sent_without_store: !earlier.iter().any(is_interrupted) })
 }
 
 impl Faults {
+    fn lacks_store(&self, attempt: &Attempt, called_tier: usize) -> bool {
+        attempt.answer == Some(Answer::Unknown)
+            && self.tiers_without_store.contains(&called_tier)
+            && self.outage.contains(&attempt.time.end)
+    }
+
     fn can_have_lost(&self, attempt: &Attempt, called_tier: usize) -> bool {
         let was_hit = |tier| {
             let Range { start, end } = attempt.time;
@@ -126,6 +146,7 @@ mod tests {
         let faults = Faults {
             interruptions: vec![(STEP.tier, Duration::ZERO..Duration::ZERO)],
             outage: Duration::ZERO..MINUTE * outage_minutes,
+            tiers_without_store: Vec::new(),
         };
         let commits = BTreeMap::from_iter(commit_minute.map(|minute| (STEP.id, MINUTE * minute)));
 

@@ -53,7 +53,7 @@ async fn run(seed: u64) -> Report {
     let open_orders = shop.open_requests();
     let early_runs = count_early_runs(&shop.history(), old_count);
 
-    // Only the healthy orders are interrupted for longer than an instant.
+    // The kill hits running healthy orders, which must not wait behind the failing ones.
     let kill = async {
         sleep(RETRY_INTERVAL).await;
         workers[0].app.kill();

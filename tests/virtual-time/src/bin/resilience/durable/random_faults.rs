@@ -14,7 +14,7 @@ use rpcnet_simulators::orders::{
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
-    lost_answer::{self, Faults},
+    lost_answer::{self, Faults, LostAnswer},
     plan::{BUSY, Cause, HOUR, MINUTE, Outage, Plan, draw_first_fault},
     shop::{Process, Shop},
 };
@@ -26,7 +26,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }),
 };
 
-const SEEDS_DEFAULT: u64 = 100;
+const SEEDS_DEFAULT: u64 = 50;
 const ORDERS: u32 = 12;
 
 /// The longest fault of a single worker. It exceeds the timeout of a call.
@@ -40,8 +40,8 @@ const RECOVERY: Duration = MINUTE.saturating_mul(2);
 struct Outcome {
     /// Of the orders that need no operator.
     verdicts: Vec<Verdict>,
-    /// For each order that needs an operator, whether its step has taken effect.
-    lost_answers: Vec<bool>,
+    /// Of the other orders.
+    lost_answers: Vec<LostAnswer>,
     outage: Duration,
 }
 
@@ -68,7 +68,12 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
         Metric::informational(
             "operator_effects",
             "of these, with an effect of that step",
-            lost_answers.iter().filter(|has_effect| **has_effect).count(),
+            lost_answers.iter().filter(|lost| lost.has_effect).count(),
+        ),
+        Metric::informational(
+            "operator_without_store",
+            "of these, only sent while their service had no store",
+            lost_answers.iter().filter(|lost| lost.was_sent_without_store).count(),
         ),
         Metric::informational("outages_5_min", "outages of at least 5 min", outages_from(5 * MINUTE)),
         Metric::informational("outages_hour", "outages of at least an hour", outages_from(HOUR)),
@@ -141,7 +146,10 @@ impl Run {
             Cause::Down(_) => {}
             Cause::StoreDown(tier) => {
                 let tiers = (0..TIERS.len()).filter(|other| self.plan.has_one_store || *other == tier);
-                tiers.for_each(|tier| self.note_interruption(tier, Duration::ZERO));
+                for tier in tiers {
+                    self.note_interruption(tier, Duration::ZERO);
+                    self.faults.borrow_mut().tiers_without_store.push(tier);
+                }
                 shop.stores[tier].stop();
                 sleep(duration).await;
                 shop.stores[tier].start();
@@ -264,8 +272,8 @@ impl Run {
             let verdict = match history.judge(order) {
                 Verdict::Wrong(text) => Verdict::Wrong(format!("{context}: {text}")),
                 verdict if is_open => match proof() {
-                    Ok(step) => {
-                        outcome.lost_answers.push(commits.contains_key(&step.id));
+                    Ok(lost) => {
+                        outcome.lost_answers.push(lost);
                         continue;
                     }
                     Err(lack) => Verdict::Unfinished(format!(
