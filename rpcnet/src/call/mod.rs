@@ -44,6 +44,6 @@ pub(crate) use self::{
     drain_notice::{DrainNotice, GracePeriod},
     keyed_execution::KeyedExecution,
     peer::PeerInfo,
-    request_ids::ChannelHistory,
+    request_ids::{ChannelHistory, SentAttempt},
     retry_history::RetryHistory,
 };

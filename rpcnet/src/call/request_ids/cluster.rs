@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{
     ChannelHistory,
-    sent_id::{PriorAttempt, SentId},
+    sent_id::{PriorAttempt, SentAttempt, SentId},
     table::{IdState, IdTable, Retention},
 };
 use crate::{base::watch, call::sent_requests::RequestHistory};
@@ -205,12 +205,12 @@ impl<W: Send> RequestHistory for OfChannels<W> {
 }
 
 impl<W: Debug + Send> ChannelHistory for OfChannels<W> {
-    fn handle_sent(&self, now: Instant, id: Uuid, records: Uuid) -> Option<PriorAttempt> {
-        self.table().update(id, |tracked| tracked.at_records.record_attempt(now, records, None))
+    fn handle_sent(&self, now: Instant, id: Uuid, records: Uuid) -> (Option<PriorAttempt>, SentAttempt) {
+        self.table().update(id, |tracked| tracked.at_records.record_sent(now, records))
     }
 
-    fn handle_rejected(&self, id: Uuid, is_first: bool) {
-        self.table().update(id, |tracked| tracked.at_records.record_rejection(is_first));
+    fn handle_rejected(&self, id: Uuid, attempt: SentAttempt) {
+        self.table().update(id, |tracked| tracked.at_records.withdraw(attempt));
     }
 
     fn is_untraceable(&self, id: Uuid) -> bool {
@@ -270,6 +270,25 @@ mod tests {
 
             assert!(twin.changed.has_changed().is_err() && second.twin().is_none());
             assert_eq!(second.is_first(), is_rejected);
+        }
+    }
+
+    #[test]
+    fn only_an_attempt_that_may_have_run_in_another_store_hides_the_record_of_a_request() {
+        let [payment, shipping] = [1, 2].map(Uuid::from_u128);
+
+        for is_rejected in [true, false] {
+            let history = Arc::new(ClusterRequestIds::<char>::default()).for_channel();
+            history.handle_sent(Instant::now(), ID, payment);
+
+            let (prior, attempt) = history.handle_sent(Instant::now(), ID, shipping);
+            assert!(prior.expect("a retry").sent_to_other_target);
+            if is_rejected {
+                history.handle_rejected(ID, attempt);
+            }
+
+            let prior = history.handle_sent(Instant::now(), ID, payment).0.expect("a retry");
+            assert_eq!(prior.sent_to_other_target, !is_rejected);
         }
     }
 

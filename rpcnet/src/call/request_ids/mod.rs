@@ -8,6 +8,7 @@ use std::{fmt::Debug, time::Instant};
 
 use uuid::Uuid;
 
+pub(crate) use self::sent_id::SentAttempt;
 pub use self::{
     cluster::{ClusterRequestIds, TrackedCall, Twin},
     sent_id::PriorAttempt,
@@ -18,10 +19,10 @@ use super::sent_requests::RequestHistory;
 /// The request ids of a channel, with the records of the server that each attempt has reached.
 pub(crate) trait ChannelHistory: RequestHistory + Debug {
     /// Records an attempt, and returns the earlier ones.
-    fn handle_sent(&self, now: Instant, id: Uuid, records: Uuid) -> Option<PriorAttempt>;
+    fn handle_sent(&self, now: Instant, id: Uuid, records: Uuid) -> (Option<PriorAttempt>, SentAttempt);
 
-    /// Records that an attempt has certainly not run. `is_first` is true if it had no earlier ones.
-    fn handle_rejected(&self, id: Uuid, is_first: bool);
+    /// Records that an attempt has certainly not run.
+    fn handle_rejected(&self, id: Uuid, attempt: SentAttempt);
 
     /// See [`ClusterRequestIds::mark_untraceable`].
     fn is_untraceable(&self, _id: Uuid) -> bool {
@@ -113,12 +114,12 @@ impl<T: Send> RequestHistory for RequestIdTracker<T> {
 }
 
 impl ChannelHistory for RequestIdTracker<Uuid> {
-    fn handle_sent(&self, now: Instant, id: Uuid, records: Uuid) -> Option<PriorAttempt> {
-        self.record_attempt(now, id, records, None)
+    fn handle_sent(&self, now: Instant, id: Uuid, records: Uuid) -> (Option<PriorAttempt>, SentAttempt) {
+        self.ids.update(id, |sent| sent.record_sent(now, records))
     }
 
-    fn handle_rejected(&self, id: Uuid, is_first: bool) {
-        self.ids.update(id, |sent| sent.record_rejection(is_first));
+    fn handle_rejected(&self, id: Uuid, attempt: SentAttempt) {
+        self.ids.update(id, |sent| sent.withdraw(attempt));
     }
 }
 

@@ -25,6 +25,14 @@ impl PriorAttempt {
     }
 }
 
+/// The place of one attempt among those of its request id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SentAttempt {
+    First,
+    AtFirstTarget,
+    AtOtherTarget,
+}
+
 /// The attempts at targets of the type `T`. [`RequestIdTracker`](crate::RequestIdTracker) describes the methods.
 #[derive(Debug)]
 pub(super) struct SentId<T>(Option<Attempts<T>>);
@@ -34,8 +42,10 @@ struct Attempts<T> {
     first_sent_at: Instant,
     /// The target of the first attempt that this client made.
     first_target: T,
-    /// Whether an attempt may have reached another target.
-    sent_to_other_target: bool,
+    /// The number of attempts at other targets, except those that were [withdrawn](SentId::withdraw).
+    at_other_targets: u32,
+    /// Whether another client has made an attempt, whose target is not known.
+    has_foreign_attempt: bool,
     /// Whether more than one attempt was made.
     retried: bool,
     /// The number of attempts that are running or may have run.
@@ -67,7 +77,8 @@ impl<T: Copy + PartialEq> SentId<T> {
         let attempts = self.0.get_or_insert(Attempts {
             first_sent_at: foreign_at.unwrap_or(now),
             first_target: target,
-            sent_to_other_target: false,
+            at_other_targets: 0,
+            has_foreign_attempt: false,
             retried: false,
             possible_runs: 0,
             has_response: false,
@@ -75,11 +86,33 @@ impl<T: Copy + PartialEq> SentId<T> {
 
         attempts.retried = is_retry;
         attempts.possible_runs = attempts.possible_runs.saturating_add(1 + u32::from(foreign_at.is_some()));
-        attempts.sent_to_other_target |= attempts.first_target != target || foreign_at.is_some();
+        attempts.at_other_targets =
+            attempts.at_other_targets.saturating_add((attempts.first_target != target).into());
+        attempts.has_foreign_attempt |= foreign_at.is_some();
         attempts.first_sent_at = foreign_at.into_iter().fold(attempts.first_sent_at, Instant::min);
 
-        let Attempts { first_sent_at, sent_to_other_target, .. } = *attempts;
+        let first_sent_at = attempts.first_sent_at;
+        let sent_to_other_target = attempts.at_other_targets > 0 || attempts.has_foreign_attempt;
         (is_retry || foreign_at.is_some()).then_some(PriorAttempt { first_sent_at, sent_to_other_target })
+    }
+
+    /// Like [`record_attempt`](Self::record_attempt), and also returns the value that can [`withdraw`](Self::withdraw) it.
+    pub(super) fn record_sent(&mut self, now: Instant, target: T) -> (Option<PriorAttempt>, SentAttempt) {
+        let attempt = match self.first_target() {
+            None => SentAttempt::First,
+            Some(first) if first == target => SentAttempt::AtFirstTarget,
+            Some(_) => SentAttempt::AtOtherTarget,
+        };
+        (self.record_attempt(now, target, None), attempt)
+    }
+
+    /// Records that an attempt has certainly not run. If a worker of another service has rejected a retry, the first target must still
+    /// accept the next one.
+    pub(super) fn withdraw(&mut self, attempt: SentAttempt) {
+        if let (Some(attempts), SentAttempt::AtOtherTarget) = (&mut self.0, attempt) {
+            attempts.at_other_targets = attempts.at_other_targets.saturating_sub(1);
+        }
+        self.record_rejection(attempt == SentAttempt::First);
     }
 
     pub(super) fn first_target(&self) -> Option<T> {

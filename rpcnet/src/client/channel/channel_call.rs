@@ -22,7 +22,7 @@ use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
     call::{
         AttemptTerms, CallOptions, DeadlineOrigin, Failure, FailureKind, PriorAttempt, Reply, Request,
-        Response, SentCall, SentRequests, nested_outcome::Attempts, step_call::StepCall,
+        Response, SentAttempt, SentCall, SentRequests, nested_outcome::Attempts, step_call::StepCall,
     },
     codec::{Codec, Codecs},
     descriptor::MethodLayout,
@@ -44,8 +44,8 @@ struct ChannelCall<'a> {
     request: &'a mut Request,
     terms: AttemptTerms,
     deadline: Option<Instant>,
-    /// Whether this is the first attempt with its request id. `None` if the channel has not recorded it.
-    is_first_attempt: Option<bool>,
+    /// `None` if the channel has not recorded the attempt of a keyed call.
+    recorded_attempt: Option<SentAttempt>,
     /// Whether the connection of the last attempt was opened in another runtime.
     is_in_other_runtime: bool,
     /// The client's stream after it was passed to a connection.
@@ -137,7 +137,7 @@ impl Channel {
                 request,
                 terms,
                 deadline: deadline.map(Instant::from_std),
-                is_first_attempt: None,
+                recorded_attempt: None,
                 is_in_other_runtime: false,
                 body: ReplayableBody::default(),
                 retry_count: 0,
@@ -476,8 +476,9 @@ impl ChannelCall<'_> {
     fn record_attempt(&mut self, now: Instant, connection: &ClientConnection) -> Option<Box<RetryHead>> {
         let id = self.request.request_id?;
         let (history, tracking_id) = (&self.channel.inner.request_ids, self.request.tracking_id()?);
-        let own = history.handle_sent(now.into_std(), tracking_id, connection.server_ids().records);
-        self.is_first_attempt = Some(own.is_none());
+        let (own, attempt) =
+            history.handle_sent(now.into_std(), tracking_id, connection.server_ids().records);
+        self.recorded_attempt = Some(attempt);
         // It is not known where another client has sent the call. A client of one address assumes that it was the same server.
         let declared = self.request.options.get_first_sent_at();
         let declared =
@@ -499,9 +500,9 @@ impl ChannelCall<'_> {
     /// Records that the attempt certainly did not run.
     fn forget_attempt(&mut self) {
         if let Some(id) = self.request.tracking_id()
-            && let Some(is_first) = self.is_first_attempt.take()
+            && let Some(attempt) = self.recorded_attempt.take()
         {
-            self.channel.inner.request_ids.handle_rejected(id, is_first);
+            self.channel.inner.request_ids.handle_rejected(id, attempt);
         }
     }
 }
