@@ -45,7 +45,8 @@ pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
     if kind == " of images" {
         let app =
             app.service(ImagesServer::new(())).task(async move { println!("\nlistening {gossip} {rpc}") });
-        return drop(app.run_until(stop).await.unwrap());
+        app.run_until(stop).await.unwrap();
+        return;
     }
 
     let security = rpcnet_cluster::Security::from_file(std::env::var("RPCNET_SECURITY").unwrap()).unwrap();

@@ -301,3 +301,19 @@ async fn the_caller_gets_no_final_error_that_the_store_has_not_recorded() {
     shop.deploy(plain_order).await;
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_is_first_sent_while_its_service_has_no_store_outlasts_the_window() {
+    let mut shop = Shop::start().await;
+    let (backend_store, service) = (shop.cluster.store(), BackendServer::new(shop.services.clone()));
+    let _second = start_app(shop.cluster.app("backend-2").store(&backend_store), |_| service).await;
+    shop.deploy(plain_order).await;
+
+    backend_store.set_window(MINUTE);
+    backend_store.stop();
+    shop.assert_continued(5).await;
+    sleep(3 * MINUTE).await;
+    backend_store.start();
+
+    shop.assert_finishes().await;
+}

@@ -32,17 +32,17 @@ impl Shop {
 #[tokio::test(start_paused = true)]
 async fn the_metrics_have_the_number_and_the_oldest_age_also_while_the_store_is_down() {
     let shop = Shop::with_open_order().await;
-    sleep(10 * MINUTE).await;
+    sleep(2 * MINUTE).await;
     CheckoutClient::new(shop.client.clone()).place(Uuid::from_u128(8), 5).await.unwrap_err();
 
     let [open, oldest, stuck, unfinished] =
         shop.metrics([OPEN, OLDEST, STUCK, "rpc_unfinished_runs_total"]).await;
-    assert_eq!((open, oldest / 60, stuck, unfinished), (2, 10, 0, 0));
+    assert_eq!((open, oldest / 60, stuck, unfinished), (2, 2, 0, 0));
 
     shop.store.stop();
-    sleep(10 * MINUTE).await;
+    sleep(2 * MINUTE).await;
     let [open, oldest] = shop.metrics([OPEN, OLDEST]).await;
-    assert_eq!((open, oldest / 60), (2, 20));
+    assert_eq!((open, oldest / 60), (2, 4));
 
     shop.store.start();
     shop.set_warehouse_down(false);
@@ -57,12 +57,12 @@ async fn why_names_the_step_of_most_orders_also_at_a_worker_without_calls() {
         CheckoutClient::new(shop.client.clone()).place(Uuid::from_u128(id), cents).await.unwrap_err();
     }
     shop.deploy(plain_order).await;
-    sleep(10 * MINUTE).await;
+    sleep(2 * MINUTE).await;
 
     let answer = shop.client.why("Checkout").await;
     assert_contains(
         &answer,
-        &[r#"has 3 open requests to Checkout/place, the oldest for 10 min; 2 wait for step "ship""#],
+        &[r#"has 3 open requests to Checkout/place, the oldest for 2 min; 2 wait for step "ship""#],
     );
     assert!(!answer.contains("the warehouse is down"), "this reader may not read errors: {answer}");
 }

@@ -90,7 +90,7 @@ pub(crate) fn begin_with_store(
         Entry::Vacant(vacant) => {
             vacant.insert(claim.fingerprints());
             let lease = ExecutionLease::new(records, claim.record, id, false);
-            let pending = PendingClaim::new(lease, claim, moved, call.rerun_on_unknown);
+            let pending = PendingClaim::new(lease, claim, moved, call.rerun_on_unknown, call.retry.is_some());
             KeyedCallAction::ClaimFromStore(Box::new(pending))
         }
     }

@@ -36,6 +36,8 @@ pub(crate) struct PendingClaim {
     moved: Option<MovedRequest>,
     /// The setting of the method.
     may_rerun: bool,
+    /// Whether the client has marked the call as a retry.
+    is_retry: bool,
     /// `Some` for a durable method.
     claimant: Option<Claimant>,
 }
@@ -55,8 +57,9 @@ impl PendingClaim {
         claim: Claim,
         moved: Option<MovedRequest>,
         may_rerun: bool,
+        is_retry: bool,
     ) -> Self {
-        Self { lease, claim, legacy: None, forms: None, moved, may_rerun, claimant: None }
+        Self { lease, claim, legacy: None, forms: None, moved, may_rerun, is_retry, claimant: None }
     }
 
     /// Makes this the claim of a durable request.
@@ -98,8 +101,8 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun, claimant } = self;
-        let mut expired_at = None;
+        let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun, is_retry, claimant } = self;
+        let (mut expired_at, mut has_record) = (None, false);
 
         // Each takeover first finds the record without changing it.
         let defers_takeover = lease.records.is_shared() || claimant.is_some();
@@ -124,14 +127,12 @@ impl PendingClaim {
                 forms.rewind(&mut claim);
             }
 
+            has_record |= matches!(result, Ok(ClaimResult::InFlight { .. } | ClaimResult::OutcomeUnknown));
+
             let result = match still_open(store, &claim, claimant, &result).await {
                 Ok(Some(open)) => return Err(lease.finish_without_running(Err(open.into_status()))),
                 Ok(None) => result,
-                Err(error) => {
-                    // The record exists, so the caller must not conclude that nothing ran.
-                    claim.age_at_arrival.get_or_insert_default();
-                    Err(error)
-                }
+                Err(error) => Err(error),
             };
 
             match result {
@@ -168,14 +169,22 @@ impl PendingClaim {
                     return Err(lease.finish_without_running(result));
                 }
                 Err(error) => {
-                    let may_have_run = claim.first_attempt_age().is_some();
-                    let executed = if may_have_run { Executed::Unknown } else { Executed::No };
+                    let executed = executed_without_store(&claim, is_retry || has_record);
                     let status = lease.records.handle_store_error(&error, executed);
                     return Err(lease.finish_without_running(Err(status)));
                 }
             }
         }
     }
+}
+
+/// Returns whether the request of a call may have run, if its store has failed.
+///
+/// A call can also be old because of a note, whose query no attempt need have followed. The journal of a step has all its attempts, so
+/// the note would only make a step that has never run an unanswered one.
+fn executed_without_store(claim: &Claim, is_known_to_be_sent: bool) -> Executed {
+    let may_have_run = is_known_to_be_sent || !claim.is_step && claim.first_attempt_age().is_some();
+    if may_have_run { Executed::Unknown } else { Executed::No }
 }
 
 /// Releases the claim of a caller if another worker has opened its request just before the takeover.

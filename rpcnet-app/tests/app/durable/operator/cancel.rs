@@ -24,7 +24,7 @@ async fn cancel_while_running(shop: &Shop) -> (Result<u64, CallError<ShopError>>
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_for_a_day() {
+async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_beyond_the_window() {
     let (shop, requests) = Shop::secured_with_open_order().await;
     let warnings = Warnings::capture();
 
@@ -33,7 +33,8 @@ async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_for_a_day() {
     assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::Started)]);
 
     shop.set_warehouse_down(false);
-    sleep(10 * MINUTE).await;
+    shop.store.set_window(MINUTE);
+    sleep(2 * MINUTE).await;
     assert_cancelled(shop.place(5).await);
     shop.assert_books(&[5], 0);
 
@@ -210,7 +211,7 @@ async fn the_parent_of_a_cancelled_child_stays_open_and_names_it() {
 
     children.cancel(parents.show(ID).await.unwrap().unwrap().steps[0].id.unwrap()).await.unwrap();
     shop.set_warehouse_down(false);
-    sleep(5 * MINUTE).await;
+    sleep(2 * MINUTE).await;
 
     assert_contains(parents.show(ID).await.unwrap().unwrap().error.unwrap(), &["an operator has cancelled"]);
     shop.assert_books(&[5], 0);

@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn show_has_the_caller_the_arguments_the_age_the_steps_the_last_error_and_the_next_run() {
     let (_shop, requests) = Shop::secured_with_open_order().await;
-    sleep(10 * MINUTE).await;
+    sleep(3 * MINUTE).await;
 
     let order = requests.show(ID).await.unwrap().unwrap();
 
@@ -17,7 +17,7 @@ async fn show_has_the_caller_the_arguments_the_age_the_steps_the_last_error_and_
     assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::Started)]);
     assert_eq!((order.steps[0].value.as_deref(), order.step.as_deref()), (Some("5"), Some("ship")));
     assert_contains(order.error.as_ref().unwrap(), &["the warehouse is down"]);
-    assert!(order.age.abs_diff(10 * MINUTE) < MINUTE && order.failures > 10, "{order:?}");
+    assert!(order.age.abs_diff(3 * MINUTE) < MINUTE && order.failures > 5, "{order:?}");
     assert!(order.next_run_in.unwrap() <= MINUTE);
 
     assert_eq!(requests.show(order.key).await.unwrap().unwrap().request_id, Some(ID));
@@ -63,7 +63,7 @@ async fn pages_have_each_order_once_while_earlier_ones_end() {
 #[tokio::test(start_paused = true)]
 async fn each_filter_selects_its_orders() {
     let (shop, requests) = Shop::secured_with_open_order().await;
-    sleep(HOUR).await;
+    sleep(MINUTE).await;
     let (other, declined) = (shop.client_as("spiffe://shop/app").await, Uuid::from_u128(8));
     CheckoutClient::new(other.clone()).place(declined, DECLINED).await.unwrap_err();
 
@@ -71,7 +71,7 @@ async fn each_filter_selects_its_orders() {
         (filter(|_| {}), vec![ID, declined]),
         (filter(|filter| filter.caller = Some(CUSTOMER.into())), vec![ID]),
         (filter(|filter| filter.step = Some("charge".into())), vec![declined]),
-        (filter(|filter| filter.older_than = Some(HOUR)), vec![ID]),
+        (filter(|filter| filter.older_than = Some(MINUTE)), vec![ID]),
         (filter(|filter| filter.older_than = Some(Duration::MAX)), vec![]),
         (filter(|filter| filter.state = Some(RequestState::Held)), vec![]),
     ];

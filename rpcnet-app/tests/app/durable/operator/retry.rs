@@ -79,6 +79,7 @@ impl RefusedOrder {
         let (mut shop, ids) = (Shop::secured().await, Arc::default());
         let service =
             ShakyBank { services: shop.services.clone(), has_panicked: false.into(), ids: Arc::clone(&ids) };
+        shop.cluster.store().set_window(MINUTE);
         let app = shop.cluster.app("bank").store(&shop.cluster.store());
         let bank_app = start_secured(app, |_| BankServer::new(service)).await;
 
@@ -109,7 +110,7 @@ impl RefusedOrder {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_that_its_service_has_forgotten_runs_with_its_id_only_after_the_permission() {
-    let RefusedOrder { shop, requests, ids, _bank } = RefusedOrder::after(10 * MINUTE).await;
+    let RefusedOrder { shop, requests, ids, _bank } = RefusedOrder::after(2 * MINUTE).await;
 
     requests.retry(ID).await.unwrap();
     sleep(5 * SECOND).await;
