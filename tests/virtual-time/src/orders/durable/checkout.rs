@@ -29,6 +29,11 @@ pub struct Release {
 impl Release {
     /// The first version whose method has the argument `coupon`.
     pub const WITH_COUPON: u32 = 2;
+
+    /// Returns whether it has a further step before the charge.
+    pub fn checks_fraud(self) -> bool {
+        self.version % 2 == 1
+    }
 }
 
 /// The database of checkout, and its log.
@@ -86,15 +91,17 @@ impl<D: CheckoutDatabase> CheckoutWithCoupon for Till<D> {
 
 impl<D: CheckoutDatabase> Till<D> {
     async fn run_order(&self, ctx: &Context, order: u32) -> Result<Row, ShopError> {
-        let Release { version, has_bug } = self.release;
-
         let price = |_| {
             self.database.log(order, Event::Opened);
             self.payment.price()
         };
         let cents = ctx.run_step("price", price).await?;
-        if version % 2 == 1 {
-            self.note(ctx, order, "fraud check").await?;
+        if self.release.checks_fraud() {
+            let check = |_| {
+                self.database.log(order, Event::FraudChecked);
+                self.payment.set_note(order, "fraud check".to_owned())
+            };
+            ctx.run_step("fraud check", check).await?;
         }
 
         // Each run has another time in its arguments.
@@ -109,7 +116,7 @@ impl<D: CheckoutDatabase> Till<D> {
         };
 
         self.database.check_address(order).await?;
-        if has_bug && !order.is_multiple_of(3) {
+        if self.release.has_bug && !order.is_multiple_of(3) {
             // `resume_unwind` skips the panic hook, which would print a message for each run.
             std::panic::resume_unwind(Box::new("simulated bug"));
         }

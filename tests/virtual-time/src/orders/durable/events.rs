@@ -33,6 +33,8 @@ pub enum Event {
     CallEnded(KeyedStep, Answer),
     /// The handler has marked a declined card as its final error.
     Declined,
+    /// The function of the step that only each second release has was called.
+    FraudChecked,
     /// The handler has returned.
     RunEnded,
 }

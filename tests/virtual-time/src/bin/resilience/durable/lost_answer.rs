@@ -23,8 +23,6 @@ pub(super) struct Faults {
     pub(super) interruptions: Vec<(usize, Range<Duration>)>,
     /// The time of the outage. Each cause can keep a run from reaching a step, or that step from its service.
     pub(super) outage: Range<Duration>,
-    /// The tiers whose store is stopped during the outage.
-    pub(super) tiers_without_store: Vec<usize>,
 }
 
 /// A step that has stayed unanswered for longer than the window.
@@ -32,8 +30,6 @@ pub(super) struct Faults {
 pub(super) struct LostAnswer {
     /// Whether the books of its service have its row.
     pub(super) has_effect: bool,
-    /// Whether no fault has interrupted a call. Its service had no store, and has reported an unknown outcome.
-    pub(super) was_sent_without_store: bool,
 }
 
 /// One keyed call of a step.
@@ -52,16 +48,31 @@ pub(super) fn prove(
     faults: &Faults,
     window: Duration,
 ) -> Result<LostAnswer, &'static str> {
-    let step = refused_step(entries).ok_or("its last run has no refused step")?;
+    // A run with parallel steps can have several. One of them is enough to keep the order open.
+    let proofs =
+        Vec::from_iter(refused_steps(entries).map(|step| prove_step(step, entries, commits, faults, window)));
+    proofs
+        .iter()
+        .copied()
+        .find(Result::is_ok)
+        .or(proofs.first().copied())
+        .ok_or("its last run has no refused step")?
+}
+
+fn prove_step(
+    step: KeyedStep,
+    entries: &[Entry],
+    commits: &BTreeMap<u32, Duration>,
+    faults: &Faults,
+    window: Duration,
+) -> Result<LostAnswer, &'static str> {
     let attempts = attempts_of(entries, step);
 
     let refusal = attempts.iter().position(|attempt| attempt.answer == Some(Answer::Refused));
     let (earlier, later) = attempts.split_at(refusal.expect("the last run was refused"));
     let refused_at = later[0].time.end;
 
-    let is_interrupted = |attempt: &Attempt| faults.can_have_lost(attempt, step.tier);
-    let lost =
-        earlier.iter().find(|attempt| is_interrupted(attempt) || faults.lacks_store(attempt, step.tier));
+    let lost = earlier.iter().find(|attempt| faults.can_have_lost(attempt, step.tier));
     let sent_at = lost.ok_or("no fault has lost an answer of its step")?.time.start;
 
     // Each commit and each rejection starts the window again.
@@ -75,17 +86,10 @@ pub(super) fn prove(
     if covered + UNCOVERED_MAX < window {
         return Err("no outage has kept its step from an answer within the window");
     }
-    let has_effect = commits.contains_key(&step.id);
-    Ok(LostAnswer { has_effect, was_sent_without_store: !earlier.iter().any(is_interrupted) })
+    Ok(LostAnswer { has_effect: commits.contains_key(&step.id) })
 }
 
 impl Faults {
-    fn lacks_store(&self, attempt: &Attempt, called_tier: usize) -> bool {
-        attempt.answer == Some(Answer::Unknown)
-            && self.tiers_without_store.contains(&called_tier)
-            && self.outage.contains(&attempt.time.end)
-    }
-
     fn can_have_lost(&self, attempt: &Attempt, called_tier: usize) -> bool {
         let was_hit = |tier| {
             let Range { start, end } = attempt.time;
@@ -102,12 +106,12 @@ impl Faults {
     }
 }
 
-/// Returns a step that its service has refused in the last complete run.
-fn refused_step(entries: &[Entry]) -> Option<KeyedStep> {
-    let end = entries.iter().rposition(|entry| entry.event == Event::RunEnded)?;
-    let mut run = entries[..end].iter().rev().take_while(|entry| entry.event != Event::RunStarted);
+/// Returns the steps that their services have refused in the last complete run.
+fn refused_steps(entries: &[Entry]) -> impl Iterator<Item = KeyedStep> {
+    let end = entries.iter().rposition(|entry| entry.event == Event::RunEnded).unwrap_or(0);
+    let run = entries[..end].iter().rev().take_while(|entry| entry.event != Event::RunStarted);
 
-    run.find_map(|entry| match entry.event {
+    run.filter_map(|entry| match entry.event {
         Event::CallEnded(step, Answer::Refused) => Some(step),
         _ => None,
     })
@@ -146,7 +150,6 @@ mod tests {
         let faults = Faults {
             interruptions: vec![(STEP.tier, Duration::ZERO..Duration::ZERO)],
             outage: Duration::ZERO..MINUTE * outage_minutes,
-            tiers_without_store: Vec::new(),
         };
         let commits = BTreeMap::from_iter(commit_minute.map(|minute| (STEP.id, MINUTE * minute)));
 

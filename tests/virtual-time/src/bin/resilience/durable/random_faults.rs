@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use rpcnet_simulators::orders::{
     durable::{
         checkout::{PlacedOrder, Release, place_once},
+        events::{Entry, Event},
         history::{self, Verdict},
     },
     services::{CHECKOUT, TIERS},
@@ -42,6 +43,8 @@ struct Outcome {
     verdicts: Vec<Verdict>,
     /// Of the other orders.
     lost_answers: Vec<LostAnswer>,
+    /// The number of orders that [`is_declined_before_a_begun_step`].
+    declined_early: usize,
     outage: Duration,
 }
 
@@ -71,9 +74,9 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
             lost_answers.iter().filter(|lost| lost.has_effect).count(),
         ),
         Metric::informational(
-            "operator_without_store",
-            "of these, only sent while their service had no store",
-            lost_answers.iter().filter(|lost| lost.was_sent_without_store).count(),
+            "operator_declined_early",
+            "orders that a new release declines before a step that an earlier one began",
+            outcomes.iter().map(|outcome| outcome.declined_early).sum::<usize>(),
         ),
         Metric::informational("outages_5_min", "outages of at least 5 min", outages_from(5 * MINUTE)),
         Metric::informational("outages_hour", "outages of at least an hour", outages_from(HOUR)),
@@ -124,6 +127,19 @@ async fn run_shop(seed: u64, prints_events: bool) -> Outcome {
     outcome
 }
 
+/// Returns whether the card is declined, and a release with the fraud check has begun that step but not the charge.
+///
+/// The journal then looks like that of a paid order whose new release adds a check before the charge. `final_error` must not end such one.
+fn is_declined_before_a_begun_step(entries: &[Entry], last_release: Release) -> bool {
+    let first = |is_wanted: fn(&Event) -> bool| entries.iter().position(|entry| is_wanted(&entry.event));
+    let Some(check) = first(|event| *event == Event::FraudChecked) else { return false };
+    let Some(charge) = first(|event| matches!(event, Event::CallStarted(_))) else { return false };
+
+    let is_in_later_run =
+        entries[check.min(charge)..charge].iter().any(|entry| entry.event == Event::RunStarted);
+    is_in_later_run && !last_release.checks_fraud() && first(|event| *event == Event::Declined).is_some()
+}
+
 struct Run {
     shop: Shop,
     plan: Plan,
@@ -148,7 +164,6 @@ impl Run {
                 let tiers = (0..TIERS.len()).filter(|other| self.plan.has_one_store || *other == tier);
                 for tier in tiers {
                     self.note_interruption(tier, Duration::ZERO);
-                    self.faults.borrow_mut().tiers_without_store.push(tier);
                 }
                 shop.stores[tier].stop();
                 sleep(duration).await;
@@ -271,6 +286,10 @@ impl Run {
             let proof = || lost_answer::prove(entries, &commits, &self.faults.borrow(), self.plan.window);
             let verdict = match history.judge(order) {
                 Verdict::Wrong(text) => Verdict::Wrong(format!("{context}: {text}")),
+                _ if is_open && is_declined_before_a_begun_step(entries, shop.release.get()) => {
+                    outcome.declined_early += 1;
+                    continue;
+                }
                 verdict if is_open => match proof() {
                     Ok(lost) => {
                         outcome.lost_answers.push(lost);
