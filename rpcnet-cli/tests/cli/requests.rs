@@ -150,7 +150,7 @@ fn reads_a_shared_store_through_the_workers_of_each_service() {
     drop(jobs);
     cluster
         .run(&["requests", "list"])
-        .expect(1, &["Jobs/translate", "are hidden", "the requests of jobs are missing"]);
+        .expect(1, &["Jobs/translate", "are hidden", "the requests of jobs can be missing"]);
 }
 
 #[test]

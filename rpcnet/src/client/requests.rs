@@ -140,7 +140,8 @@ impl<C: CallInvoker> RequestsClient<C> {
     ///
     /// # Errors
     ///
-    /// Also returns an error if the last run was not refused at this step, or if a worker runs the request at this moment.
+    /// Also returns an error if the last run was not refused at this step, if the step
+    /// [needs a new id](crate::requests::StepInfo::needs_new_id), or if a worker runs the request at this moment.
     pub async fn allow_step(&self, id: Uuid, step: &str) -> Result<RequestInfo, CallError> {
         self.change(id, Action::Allow { step: step.to_owned(), with_new_id: false }).await
     }

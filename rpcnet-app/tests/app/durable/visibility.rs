@@ -62,7 +62,9 @@ async fn why_names_the_step_of_most_orders_also_at_a_worker_without_calls() {
     let answer = shop.client.why("Checkout").await;
     assert_contains(
         &answer,
-        &[r#"has 3 open requests to Checkout/place, the oldest for 2 min; 2 wait for step "ship""#],
+        &[
+            r#"counts 3 open requests to Checkout/place in its store, the oldest for 2 min; 2 wait for step "ship""#,
+        ],
     );
     assert!(!answer.contains("the warehouse is down"), "this reader may not read errors: {answer}");
 }

@@ -120,7 +120,15 @@ async fn list(stores: &mut Stores, arguments: &ArgMatches) -> rpcnet::Result<Exi
             &json!({ "requests": requests, "next": page.next, "unreadable": stores.unreadable() }),
         );
     } else {
-        print::table(&requests);
+        let has_filter =
+            filter_of(arguments) != RequestFilter::default() || value(arguments, "method").is_some();
+        match (requests.is_empty(), has_filter) {
+            (false, _) => print::table(&requests),
+            (true, false) => output::note("no request is open"),
+            (true, true) => output::note(
+                "no request matches, but others can be open: the filters need whole names, without `*`",
+            ),
+        }
         if let Some(next) = page.next {
             output::note(format_args!("more requests match; continue with --after {next}"));
         }
@@ -137,14 +145,14 @@ async fn act_on_one(
     let (client, found) = stores.locate(id).await?;
 
     let (request, outcome) = match (action, value(arguments, "allow")) {
-        ("cancel", _) => (client.cancel(found.key).await?, Some("is cancelled; nothing was undone")),
-        ("retry", None) => (client.retry(found.key).await?, Some("runs again now")),
+        ("cancel", _) => (client.cancel(id).await?, Some("is cancelled; nothing was undone")),
+        ("retry", None) => (client.retry(id).await?, Some("runs again now")),
         ("retry", Some(step)) => {
             let request = match arguments.get_flag("new-id") {
-                true => client.allow_step_with_new_id(found.key, step).await?,
-                false => client.allow_step(found.key, step).await?,
+                true => client.allow_step_with_new_id(id, step).await?,
+                false => client.allow_step(id, step).await?,
             };
-            (request, Some("runs again now, with that step"))
+            (request, Some("runs again now, with that step; check with `show` that it is not refused again"))
         }
         _ => (found, None),
     };

@@ -13,7 +13,7 @@ use crate::output::{self, Table, Text, Tone, plain, units};
 /// The number of characters of an error in a list, and of the value of a step.
 const CELL_CHARS_MAX: usize = 100;
 
-const HIDDEN_NOTE: &str = "ids, callers, arguments and errors are hidden: they need a worker of the service that allows this identity `rpcnet/*`";
+const HIDDEN_NOTE: &str = "ids, callers, arguments and errors are hidden: they need a running worker of the service that allows this identity `rpcnet/*`";
 
 /// A request for scripts. Its arguments and values are JSON instead of text, and keep their digits.
 #[derive(Serialize)]
@@ -42,6 +42,7 @@ struct JsonStep<'a> {
     name: &'a str,
     id: Option<Uuid>,
     state: StepState,
+    needs_new_id: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a RawValue>,
 }
@@ -54,6 +55,7 @@ impl<'a> JsonRequest<'a> {
             name: &step.name,
             id: step.id,
             state: step.state,
+            needs_new_id: step.needs_new_id,
             value: raw(&step.value),
         };
 
@@ -78,10 +80,6 @@ impl<'a> JsonRequest<'a> {
 }
 
 pub(super) fn table(requests: &[RequestInfo]) {
-    if requests.is_empty() {
-        return output::note("no request matches");
-    }
-
     let mut table =
         Table::new(&["ID", "METHOD", "CALLER", "STATE", ">AGE", ">FAILURES", ">NEXT RUN", "STEP", "ERROR"]);
     for request in requests {
@@ -167,21 +165,33 @@ fn advice(request: &RequestInfo) -> Option<String> {
     let in_doubt = Vec::from_iter(in_doubt.map(|step| format!("{:?}", step.name)));
 
     match request.state {
-        // The name of the step comes from the network, and must not be in a line that an operator pastes into a shell.
-        RequestState::Refused => Some(format!(
-            "the step at which it has stopped may have run, and its service cannot tell. Look for the step's id in the data of that service.\n\
-             If it has not taken effect: rpcnet requests retry {id} --allow STEP\n\
-             If the service refuses it again, add --new-id. If it has taken effect, cancel the request, and complete or undo it yourself."
-        )),
+        RequestState::Refused => Some(advice_for_refusal(request)),
         RequestState::Held => {
             Some(format!("no worker runs it; remove the cause, and then: rpcnet requests retry {id}"))
         }
         RequestState::Cancelled if !in_doubt.is_empty() => Some(format!(
-            "a step without a value may have taken effect, or still be running: check {} before you undo the request",
+            "a step that is not done may have had an effect, or still be running: check {} before you undo the request",
             units::list(in_doubt)
         )),
         _ => None,
     }
+}
+
+fn advice_for_refusal(request: &RequestInfo) -> String {
+    // The name of the step comes from the network, and an operator pastes the line into a shell.
+    let is_plain = |name: &&str| {
+        name.chars().all(|character| character.is_alphanumeric() || "_-.:/ ".contains(character))
+    };
+    let name = request.step.as_deref().filter(is_plain).unwrap_or("STEP");
+
+    let step = request.steps.iter().find(|step| Some(&step.name) == request.step.as_ref());
+    let flag = if step.is_some_and(|step| step.needs_new_id) { " --new-id" } else { "" };
+    format!(
+        "the step may have run, and its service cannot tell. Look for the step's id in the data of that service and of its providers.\n\
+         If it has not taken effect: rpcnet requests retry {} --allow='{name}'{flag}\n\
+         If it has: cancel the request, and then undo or complete it by hand.",
+        id_of(request)
+    )
 }
 
 fn id_of(request: &RequestInfo) -> Uuid {
@@ -201,5 +211,30 @@ fn shorten(text: &str) -> String {
     match text.char_indices().nth(CELL_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_advice_for_a_refused_step_is_a_command_that_a_hostile_name_cannot_extend() {
+        for (name, needs_new_id, expected) in [
+            ("hold ann", false, "--allow='hold ann'\n"),
+            ("charge", true, "--allow='charge' --new-id\n"),
+            ("'; rm -r ~ '", false, "--allow='STEP'\n"),
+        ] {
+            let request = json!({
+                "key": Uuid::nil(), "method": "Checkout/place", "state": "refused", "age": Duration::ZERO, "failures": 1, "crashes": 0,
+                "step": name, "steps": [{ "name": name, "state": "unanswered", "needs_new_id": needs_new_id }],
+            });
+
+            let advice = advice(&serde_json::from_value(request).expect("a valid request"))
+                .expect("it needs an operator");
+            assert!(advice.contains(expected), "{advice}");
+        }
     }
 }

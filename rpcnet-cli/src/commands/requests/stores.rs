@@ -166,7 +166,7 @@ impl Stores {
     /// Returns the exit status 1 if requests can be missing.
     pub(super) fn note_unreadable(&self) -> ExitCode {
         for (name, error) in &self.unreadable {
-            output::note(format_args!("the requests of {name} are missing: {error}"));
+            output::note(format_args!("the requests of {name} can be missing: {error}"));
         }
         ExitCode::from(u8::from(!self.unreadable.is_empty()))
     }

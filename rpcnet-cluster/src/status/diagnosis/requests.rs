@@ -26,8 +26,10 @@ pub(in crate::status) fn open_requests(summary: &OpenSummary) -> Option<Problem>
     }
 
     let requests = if *open == 1 { "request" } else { "requests" };
-    let mut text =
-        format!("has {open} open {requests} to {method}, the oldest for {}; ", rough_age(summary.oldest_age));
+    let mut text = format!(
+        "counts {open} open {requests} to {method} in its store, the oldest for {}; ",
+        rough_age(summary.oldest_age)
+    );
     let (waits, has) = if *at_step == 1 { ("waits", "has") } else { ("wait", "have") };
     text += &match (&summary.step, &summary.error) {
         (Some(step), Some(error)) => format!("{at_step} {waits} for step {step:?}: {error}"),

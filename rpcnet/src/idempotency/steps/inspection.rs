@@ -30,7 +30,13 @@ pub(crate) async fn read_entries(records: &Records, record: RecordId) -> Result<
 pub(crate) fn describe_steps(request: RequestKey<'_>, entries: &[Vec<u8>]) -> Vec<StepInfo> {
     let Ok(journal) = decode(entries) else {
         let name = "(this release cannot read the journal)".to_owned();
-        return vec![StepInfo { name, id: None, state: StepState::Unknown, value: None }];
+        return vec![StepInfo {
+            name,
+            id: None,
+            state: StepState::Unknown,
+            needs_new_id: false,
+            value: None,
+        }];
     };
 
     let steps = journal.order().into_iter().map(|index| &journal.steps()[index]);
@@ -95,6 +101,7 @@ fn describe(request: RequestKey<'_>, step: &Step) -> StepInfo {
         name: step.name.clone(),
         id: Some(step.new_id.unwrap_or_else(|| request.step_id(&step.name))),
         state,
+        needs_new_id: step.needs_new_id && state == StepState::Unanswered,
         value: json.map(|json| String::from_utf8_lossy(json).into_owned()),
     }
 }

@@ -60,6 +60,9 @@ pub(super) struct Step {
     /// The id that an operator has given to the step, instead of the one that follows from its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) new_id: Option<Uuid>,
+    /// Whether the last refusal of its keyed call has come from a record of its server, so that no permission helps with the same id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) needs_new_id: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -199,6 +202,7 @@ impl Journal {
                 is_distinct: true,
                 calls: Vec::new(),
                 new_id: None,
+                needs_new_id: false,
             });
             self.changed.insert(position);
             position
@@ -231,13 +235,17 @@ impl Journal {
 
         let step = self.step_mut(index);
         if new_id.is_some() {
-            step.new_id = new_id;
+            (step.new_id, step.needs_new_id) = (new_id, false);
             step.calls.remove(call);
         } else {
             // As after a rejection by its method, the records of its server need to cover only later attempts.
             step.calls[call].rejected_at = Some(now);
         }
         true
+    }
+
+    pub(super) fn set_needs_new_id(&mut self, step: usize, needs_new_id: bool) {
+        self.step_mut(step).needs_new_id = needs_new_id;
     }
 
     fn step_mut(&mut self, step: usize) -> &mut Step {
@@ -387,12 +395,15 @@ mod tests {
     #[test]
     fn an_entry_keeps_the_id_from_an_operator_and_the_arguments_in_json() {
         let entry = ENTRY
-            .replace(r#""calls":"#, r#""new_id":"00000000-0000-0000-0000-000000000009","calls":"#)
+            .replace(
+                r#""calls":"#,
+                r#""new_id":"00000000-0000-0000-0000-000000000009","needs_new_id":true,"calls":"#,
+            )
             .replace(r#""fingerprint":3"#, r#""fingerprint":3,"json":{"$bytes":"Ag=="}"#);
         let written = Journal::decode(&[stored(&entry)]).unwrap().single_entry(UnixTime(9)).encode();
 
         let step = Journal::decode(&[written]).unwrap().steps.remove(0);
-        assert_eq!(step.new_id, Some(Uuid::from_u128(9)));
+        assert_eq!((step.new_id, step.needs_new_id), (Some(Uuid::from_u128(9)), true));
         assert_eq!(step.calls[0].message.as_ref().unwrap().json.as_deref(), Some(&[2][..]));
     }
 

@@ -146,6 +146,10 @@ impl OpenStep {
                 | Reason::RequestIdReused
         );
         let is_refused = may_have_run_before && run.has_unanswered_keyed_call(self.index);
+        if is_refused {
+            run.journal.set_needs_new_id(self.index, failure.reason() != Reason::DedupWindowExceeded);
+        }
+
         let remedy = if is_refused { Remedy::Permission } else { Remedy::NextRun };
         run.add_failure(Failure::new(self.index, status, Some(cause), remedy))
     }

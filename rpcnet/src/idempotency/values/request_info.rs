@@ -88,6 +88,8 @@ pub struct StepInfo {
     pub id: Option<Uuid>,
     /// What is known about its effect.
     pub state: StepState,
+    /// Whether its service has a record of its id, and so refuses that even after the permission of an operator.
+    pub needs_new_id: bool,
     /// Its value in JSON, or the error of its keyed call. [Private](RequestInfo).
     pub value: Option<String>,
 }

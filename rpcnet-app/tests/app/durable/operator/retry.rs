@@ -131,9 +131,8 @@ async fn a_step_whose_service_keeps_an_unknown_outcome_needs_a_new_id_and_keeps_
     let RefusedOrder { shop, requests, ids, _bank } = RefusedOrder::after(20 * SECOND).await;
     shop.set_warehouse_down(true);
 
-    requests.allow_step(ID, "charge").await.unwrap();
-    sleep(5 * SECOND).await;
-    assert_eq!((state_of(&requests).await, ids.lock().len()), (RequestState::Refused, 1));
+    assert!(requests.show(ID).await.unwrap().unwrap().steps[0].needs_new_id);
+    assert_fails(requests.allow_step(ID, "charge").await, Code::FailedPrecondition, "--new-id");
 
     requests.allow_step_with_new_id(ID, "charge").await.unwrap();
     sleep(5 * SECOND).await;

@@ -99,7 +99,7 @@ impl Operator {
 
         let changed = self.store()?.make_due(row.position.record).await;
         if !self.log_change(&row, "retry", changed)? {
-            return Err(not_open(id));
+            return Err(has_ended(id));
         }
         Ok(info)
     }
@@ -110,7 +110,7 @@ impl Operator {
 
         // Only now is the list of steps final. Another operator can have been faster, and so can the handler.
         let row = self.read_again(row).await.map_err(|status| status.with_executed(Executed::Unknown))?;
-        self.with_details(row.ok_or_else(|| not_open(id))?).await
+        self.with_details(row.ok_or_else(|| has_ended(id))?).await
     }
 
     /// Changes the journal while it holds the claim of the request, as a run would.
@@ -126,20 +126,28 @@ impl Operator {
         let is_running = || refused(format!("a worker runs request {id} at this moment; look at it again"));
 
         check_refused(id, row, step)?;
+        let steps = self.with_details(row.clone()).await?.steps;
+        if new_id.is_none() && steps.iter().any(|found| found.name == step && found.needs_new_id) {
+            return Err(refused(format!(
+                "the service of step {step:?} has a record of its id, and would refuse it again; check also the providers that it \
+                 calls, and allow the step with a new id (`--new-id`)"
+            )));
+        }
+
         let claim = resume(records, name.key(), &row.open).ok_or_else(is_running)?;
         let lease = claim.resolve_with(|| {}).await.map_err(|result| match result {
             Err(status) if status.reason() == Reason::StoreUnavailable => status,
             Err(_) => is_running(),
-            Ok(_) => not_open(id),
+            Ok(_) => has_ended(id),
         })?;
 
         let allowed = async {
             // A run can have ended before the claim.
-            check_refused(id, &self.read_again(row).await?.ok_or_else(|| not_open(id))?, step)?;
+            check_refused(id, &self.read_again(row).await?.ok_or_else(|| has_ended(id))?, step)?;
 
             let written = inspection::allow_step(records, &lease, step, new_id).await;
             if !matches!(written, Ok(false)) {
-                self.log(row, "allow", Some(step), written.is_ok());
+                self.log(row, "allow", Some((step, new_id)), written.is_ok());
             }
             written.map_err(|status| status.with_executed(Executed::Unknown))
         };
@@ -266,7 +274,7 @@ impl Operator {
     }
 
     /// These lines have the level of a warning, so that a usual filter keeps them.
-    fn log(&self, row: &RequestRow, action: &str, step: Option<&str>, is_confirmed: bool) {
+    fn log(&self, row: &RequestRow, action: &str, allowed: Option<(&str, Option<Uuid>)>, is_confirmed: bool) {
         let request = &row.open.request;
         let verb = if is_confirmed { "has" } else { "may have" };
 
@@ -277,7 +285,8 @@ impl Operator {
             method = request.method,
             caller = request.caller(),
             request_id = %request.request_id,
-            step,
+            step = allowed.map(|(step, _)| step),
+            new_id = allowed.and_then(|(_, id)| id).map(tracing::field::display),
             "an operator {verb} changed a durable request"
         );
     }
@@ -317,6 +326,11 @@ fn not_open(id: Uuid) -> Status {
     let message = format!(
         "request {id} is not open: it has its result, has started no step, or belongs to another service"
     );
+    Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
+}
+
+fn has_ended(id: Uuid) -> Status {
+    let message = format!("request {id} is not open any more: it has just ended, and was not changed");
     Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
 }
 
