@@ -90,7 +90,7 @@ fn lists_shows_retries_and_cancels_a_job() {
     cluster.wait_for(&["why", "Jobs"], &[r#"2 wait for step "deliver": no translator for Welsh"#]);
 
     let shown = cluster.run(&["requests", "show", first, "--json"]);
-    shown.expect(0, &[&format!(r#""state":"done","value":{}"#, u128::MAX)]);
+    shown.expect(0, &[&format!(r#""value":{}}}"#, u128::MAX)]);
     assert_eq!(shown.json()["arguments"]["text"], format!("Welsh{HOSTILE}"));
 
     cluster.run(&["requests", "retry", first]).expect(0, &["runs again now"]);

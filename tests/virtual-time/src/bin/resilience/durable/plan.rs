@@ -23,7 +23,7 @@ pub(super) struct Plan {
     pub(super) latency: Duration,
     /// The window of all stores.
     pub(super) window: Duration,
-    pub(super) has_one_store: bool,
+    has_one_store: bool,
     pub(super) first_release: Release,
     pub(super) outage: Outage,
 }
@@ -80,6 +80,17 @@ impl Plan {
             has_one_store: random.bool(),
             first_release: Release { version: random.u32(..6), has_bug: cause == Cause::Bug },
             outage: Outage { cause, delay: draw_first_fault(random), duration },
+        }
+    }
+
+    /// Returns the first tier that has the same store.
+    ///
+    /// With a static list, a call can reach a worker of another service. If that one stops, only a common store shows that it has not run.
+    pub(super) fn store_of(&self, tier: usize) -> usize {
+        match (self.has_one_store, self.has_gossip()) {
+            (true, _) => CHECKOUT,
+            (false, true) => tier,
+            (false, false) => tier.min(PAYMENT),
         }
     }
 

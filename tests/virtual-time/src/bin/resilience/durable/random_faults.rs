@@ -98,9 +98,7 @@ async fn run_shop(seed: u64, prints_events: bool) -> Outcome {
     let mut shop = Shop::new(seed, plan.has_gossip());
     shop.cluster.network().set_latency(plan.latency);
     shop.release.set(plan.first_release);
-    if plan.has_one_store {
-        shop.stores = TIERS.map(|_| shop.cluster.store());
-    }
+    shop.stores = std::array::from_fn(|tier| shop.stores[plan.store_of(tier)].clone());
     shop.stores.iter().for_each(|store| store.set_window(plan.window));
     let (workers, clients) = shop.open().await;
 
@@ -161,7 +159,8 @@ impl Run {
         match cause {
             Cause::Down(_) => {}
             Cause::StoreDown(tier) => {
-                let tiers = (0..TIERS.len()).filter(|other| self.plan.has_one_store || *other == tier);
+                let tiers =
+                    (0..TIERS.len()).filter(|other| self.plan.store_of(*other) == self.plan.store_of(tier));
                 for tier in tiers {
                     self.note_interruption(tier, Duration::ZERO);
                 }
