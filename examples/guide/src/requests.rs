@@ -2,7 +2,10 @@
 
 use std::future::pending;
 
-use rpcnet::{prelude::*, requests::RequestsClient};
+use rpcnet::{
+    prelude::*,
+    requests::{RequestsClient, StepState},
+};
 use rpcnet_app::{App, AppBuilder, testkit::*};
 
 #[rpc_trait]
@@ -45,7 +48,8 @@ async fn a_cancel_returns_the_step_in_doubt() -> rpcnet::Result<()> {
     let orders = RequestsClient::new(app.client(), "Checkout");
     let order = orders.cancel(request_id).await?;
 
-    let may_have_shipped = order.steps.iter().any(|step| step.name == "ship");
+    let may_have_shipped =
+        order.steps.iter().any(|step| step.name == "ship" || step.state == StepState::Unknown);
     // ANCHOR_END: client
 
     assert!(may_have_shipped);

@@ -127,7 +127,7 @@ fn pages_cover_all_stores_and_an_id_in_two_of_them_needs_a_key() {
         ids.sort();
         assert_eq!((&*sizes, ids), (expected_sizes, ["1", "2", "2", "3"].map(id).to_vec()));
     }
-    cluster.run(&["requests", "cancel", &id("2")]).expect(2, &["several requests", "pass the key"]);
+    cluster.run(&["requests", "cancel", &id("2")]).expect(2, &["several requests", "pass the other id"]);
 }
 
 #[test]

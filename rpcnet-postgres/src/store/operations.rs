@@ -116,7 +116,9 @@ fn conditions(query: &RequestQuery, state: &str) -> Vec<String> {
         (None, None) => format!("{state} <> 'cancelled'"),
     });
     if let Some(methods) = &query.methods {
-        conditions.push(format!("starts_with(q.method || '/', {} || '/')", name(methods)));
+        let has_prefix =
+            |prefix: &String| format!(" OR starts_with(q.method || '/', {} || '/')", name(prefix));
+        conditions.push(format!("(false{})", String::from_iter(methods.iter().map(has_prefix))));
     }
     for service in &query.except {
         conditions.push(format!("NOT starts_with(q.method, {} || '/')", name(service)));

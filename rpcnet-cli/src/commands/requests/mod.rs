@@ -184,6 +184,8 @@ async fn retry_all(stores: &mut Stores, arguments: &ArgMatches) -> rpcnet::Resul
                 Ok(_) => count += 1,
                 // It has got its result since the list.
                 Err(error) if error.code() == Some(rpcnet::Code::NotFound) => {}
+                // Another request has its key as its request id. The others must still run.
+                Err(error) if error.code() == Some(rpcnet::Code::InvalidArgument) => output::note(error),
                 Err(error) => return Err(format!("after {}: {error}", units::count(count, "request")).into()),
             }
         }

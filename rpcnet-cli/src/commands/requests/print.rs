@@ -185,10 +185,14 @@ fn advice_for_refusal(request: &RequestInfo) -> String {
     let name = request.step.as_deref().filter(is_plain).unwrap_or("STEP");
 
     let step = request.steps.iter().find(|step| Some(&step.name) == request.step.as_ref());
-    let flag = if step.is_some_and(|step| step.needs_new_id) { " --new-id" } else { "" };
+    let ending = if step.is_some_and(|step| step.needs_new_id) {
+        " --new-id"
+    } else {
+        "\n(If it is refused again, add --new-id.)"
+    };
     format!(
         "the step may have run, and its service cannot tell. Look for the step's id in the data of that service and of its providers.\n\
-         If it has not taken effect: rpcnet requests retry {} --allow='{name}'{flag}\n\
+         If it has not taken effect: rpcnet requests retry {} --allow='{name}'{ending}\n\
          If it has: cancel the request, and then undo or complete it by hand.",
         id_of(request)
     )

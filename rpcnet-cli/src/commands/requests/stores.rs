@@ -140,15 +140,17 @@ impl Stores {
         self.check_any_response()?;
         self.note_unreadable();
 
-        if let Some(index) = found.iter().position(|(_, request)| request.key == id) {
-            return Ok(found.swap_remove(index));
-        }
         if found.len() > 1 {
-            let keys =
-                units::list(found.iter().map(|(_, request)| format!("{} ({})", request.key, request.method)));
-            return Err(
-                format!("several requests have the id {id}; pass the key of one instead: {keys}").into()
+            let other_id = |request: &RequestInfo| {
+                if request.key == id { request.request_id.unwrap_or(id) } else { request.key }
+            };
+            let keys = units::list(
+                found.iter().map(|(_, request)| format!("{} ({})", other_id(request), request.method)),
             );
+            return Err(format!(
+                "several requests have the id {id}; pass the other id of one instead: {keys}"
+            )
+            .into());
         }
         let place = if self.unreadable.is_empty() { "" } else { " in the stores that were read" };
         let missing = || {
@@ -213,14 +215,14 @@ impl Stores {
 /// Divides a store into one source per service, and one for the requests of the services that have no worker there.
 fn sources_of(store: Uuid, workers: &[Worker], methods: Option<&str>) -> Vec<(Uuid, Source)> {
     let source = |methods: &str, except: &[String], service: Option<&str>| {
-        let serving =
-            workers.iter().filter(|worker| service.is_none_or(|name| services_of(worker).contains(&name)));
+        // After a rollback, the workers of the service can be too old. The others still list its requests.
+        let mut workers = Vec::from_iter(workers);
+        workers.sort_by_key(|worker| service.is_some_and(|name| !services_of(worker).contains(&name)));
+
         let client =
             |worker: &Worker| RequestsClient::new(worker.channel.clone(), methods).except(except.to_vec());
-        (
-            Uuid::new_v5(&store, methods.as_bytes()),
-            serving.map(|worker| (worker.name.clone(), client(worker))).collect(),
-        )
+        let clients = workers.into_iter().map(|worker| (worker.name.clone(), client(worker)));
+        (Uuid::new_v5(&store, methods.as_bytes()), clients.collect())
     };
     if let Some(methods) = methods {
         return vec![source(methods, &[], None)];

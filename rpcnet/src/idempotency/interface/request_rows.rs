@@ -16,8 +16,8 @@ pub const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 pub struct RequestQuery {
     /// The name of their cluster.
     pub cluster: String,
-    /// The full name of a method, or the name of a service.
-    pub methods: Option<String>,
+    /// The full names of methods, or the names of services.
+    pub methods: Option<Vec<String>>,
     /// The services whose requests do not match.
     pub except: Vec<String>,
     /// A request id, or the id of a record. With it, cancelled requests match too, and the rows have their details.

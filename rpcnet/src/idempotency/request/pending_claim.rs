@@ -104,6 +104,10 @@ impl PendingClaim {
         let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun, is_retry, claimant } = self;
         let (mut expired_at, mut has_record) = (None, false);
 
+        // No attempt need have followed the query that has left a note, and the journal of a step has all its attempts. The note would
+        // only make a step that has never run an unanswered one.
+        let is_old_only_by_note = claim.is_step && moved.is_some() && !is_retry;
+
         // Each takeover first finds the record without changing it.
         let defers_takeover = lease.records.is_shared() || claimant.is_some();
         claim.defers_takeover = defers_takeover;
@@ -118,6 +122,12 @@ impl PendingClaim {
                 None => store.claim(&claim).await,
             };
             health.record_duration(store, started_at);
+            has_record |= matches!(
+                result,
+                Ok(ClaimResult::InFlight { .. }
+                    | ClaimResult::OutcomeUnknown
+                    | ClaimResult::ArgumentsMismatch)
+            );
 
             if let Some(forms) = &mut forms {
                 if matches!(result, Ok(ClaimResult::ArgumentsMismatch)) && forms.advance(&mut claim) {
@@ -126,8 +136,6 @@ impl PendingClaim {
                 // The record can be removed before the next claim, which must then store the present form.
                 forms.rewind(&mut claim);
             }
-
-            has_record |= matches!(result, Ok(ClaimResult::InFlight { .. } | ClaimResult::OutcomeUnknown));
 
             let result = match still_open(store, &claim, claimant, &result).await {
                 Ok(Some(open)) => return Err(lease.finish_without_running(Err(open.into_status()))),
@@ -169,22 +177,15 @@ impl PendingClaim {
                     return Err(lease.finish_without_running(result));
                 }
                 Err(error) => {
-                    let executed = executed_without_store(&claim, is_retry || has_record);
+                    let may_have_run =
+                        has_record || claim.first_attempt_age().is_some() && !is_old_only_by_note;
+                    let executed = if may_have_run { Executed::Unknown } else { Executed::No };
                     let status = lease.records.handle_store_error(&error, executed);
                     return Err(lease.finish_without_running(Err(status)));
                 }
             }
         }
     }
-}
-
-/// Returns whether the request of a call may have run, if its store has failed.
-///
-/// A call can also be old because of a note, whose query no attempt need have followed. The journal of a step has all its attempts, so
-/// the note would only make a step that has never run an unanswered one.
-fn executed_without_store(claim: &Claim, is_known_to_be_sent: bool) -> Executed {
-    let may_have_run = is_known_to_be_sent || !claim.is_step && claim.first_attempt_age().is_some();
-    if may_have_run { Executed::Unknown } else { Executed::No }
 }
 
 /// Releases the claim of a caller if another worker has opened its request just before the takeover.

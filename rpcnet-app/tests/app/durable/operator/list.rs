@@ -104,12 +104,23 @@ async fn an_id_that_two_callers_have_used_changes_neither_order() {
     );
     assert_eq!(shop.store.open_requests(), 2);
 
-    // A caller that uses a key as its request id cannot protect that order.
-    CheckoutClient::new(shop.client.clone()).place(orders[1].key, 7).await.unwrap_err();
-    assert_eq!(requests.cancel(orders[1].key).await.unwrap().request_id, Some(ID));
+    requests.cancel(orders[1].key).await.unwrap();
     shop.set_warehouse_down(false);
     shop.assert_finished_within(2 * MINUTE).await;
     assert_eq!(shop.place(5).await.unwrap(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_id_that_equals_a_key_neither_protects_nor_changes_the_other_order() {
+    let (shop, requests) = Shop::secured_with_open_order().await;
+    let key = requests.show(ID).await.unwrap().unwrap().key;
+    CheckoutClient::new(shop.client.clone()).place(key, 7).await.unwrap_err();
+
+    assert_fails(requests.cancel(key).await, Code::InvalidArgument, &format!("such as {ID} "));
+    assert_eq!(shop.store.open_requests(), 2);
+
+    assert_eq!(requests.cancel(ID).await.unwrap().key, key);
+    assert_eq!(shop.store.open_requests(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -74,10 +74,11 @@ async fn the_rules_of_another_service_with_the_same_store_reveal_no_data() {
         [order.caller, order.arguments, order.error, order.steps[0].value.clone()],
         [const { None }; 4]
     );
-    assert_eq!(
-        requests.list(&filter(|filter| filter.caller = Some(CUSTOMER.into()))).await.unwrap().requests,
-        []
-    );
+
+    CheckoutClient::new(shop.client.clone()).place(Uuid::from_u128(8), 5).await.unwrap_err();
+    let by_caller = filter(|filter| (filter.caller, filter.limit) = (Some(CUSTOMER.into()), Some(1)));
+    let page = requests.list(&by_caller).await.unwrap();
+    assert_eq!((page.requests, page.next), (vec![], None));
 }
 
 #[tokio::test(start_paused = true)]

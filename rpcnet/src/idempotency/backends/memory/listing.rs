@@ -22,7 +22,7 @@ pub(super) fn matches(query: &RequestQuery, now: Instant, row: &Row, state: Requ
 
     has_state
         && request.cluster == query.cluster
-        && query.methods.as_deref().is_none_or(has_method)
+        && query.methods.as_ref().is_none_or(|names| names.iter().any(|name| has_method(name)))
         && !query.except.iter().any(|service| has_method(service))
         && query
             .id

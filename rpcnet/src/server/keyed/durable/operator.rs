@@ -38,11 +38,10 @@ impl Operator {
         if !(1..=PAGE_ROWS_MAX).contains(&limit) {
             return Err(invalid(format!("the limit is {limit}, and must be from 1 to {PAGE_ROWS_MAX}")));
         }
-        if filter.caller.is_some() && !self.may_read_texts {
-            let message =
-                "only a reader of error texts may select a caller: allow it `rpcnet/*` on the server";
-            return Err(Status::new(Reason::PermissionDenied, Executed::No, message));
-        }
+        let selection = match filter.caller {
+            Some(_) => self.query_with_visible_callers(scope)?,
+            None => self.query(scope),
+        };
 
         let query = RequestQuery {
             state: filter.state,
@@ -52,15 +51,13 @@ impl Operator {
             after: filter.after.as_deref().map(parse_position).transpose()?,
             // The further row shows whether a page follows.
             limit: limit + 1,
-            ..self.query(scope)
+            ..selection
         };
         let mut rows = self.select(&query).await?;
 
         let has_more = rows.len() > limit;
         rows.truncate(limit);
         let next = if has_more { rows.last().map(|row| format_position(row.position)) } else { None };
-
-        rows.retain(|row| query.caller.is_none() || self.is_own(row));
         Ok(RequestPage { requests: rows.into_iter().map(|row| self.to_info(row)).collect(), next })
     }
 
@@ -160,40 +157,57 @@ impl Operator {
         Ok(())
     }
 
+    /// Returns an error if several requests match. A caller can also use the key of another request as its request id.
     async fn find(&self, scope: Scope, id: Uuid) -> Result<Option<RequestRow>, Status> {
-        let mut rows =
-            self.select(&RequestQuery { id: Some(id), limit: NAMED_KEYS_MAX, ..self.query(scope) }).await?;
-
-        // A caller can use the key of an older request as its request id.
-        if let Some(index) = rows.iter().position(|row| key_of(row.position.record) == id) {
-            return Ok(Some(rows.swap_remove(index)));
-        }
+        let mut rows = self.select_by_id(scope, id).await?;
         if rows.len() <= 1 {
             return Ok(rows.pop());
         }
 
         let describe = |row| {
-            let RequestInfo { key, method, caller, .. } = self.to_info(row);
-            format!("{key} ({method}{})", caller.map(|name| format!(" of {name}")).unwrap_or_default())
+            let RequestInfo { key, request_id, method, caller, .. } = self.to_info(row);
+            let unique_id = if key == id { request_id.unwrap_or(key) } else { key };
+            format!("{unique_id} ({method}{})", caller.map(|name| format!(" of {name}")).unwrap_or_default())
         };
-        let keys = Vec::from_iter(rows.into_iter().map(describe)).join(", ");
+        let others = Vec::from_iter(rows.into_iter().map(describe)).join(", ");
         Err(invalid(format!(
-            "several requests have the id {id}; pass the key of one instead, such as {keys}"
+            "several requests have the id {id}; pass the other id of one instead, such as {others}"
         )))
     }
 
     async fn read_again(&self, row: &RequestRow) -> Result<Option<RequestRow>, Status> {
         let scope = Scope { methods: row.open.request.method.clone(), except: Vec::new() };
-        let found = self.find(scope, key_of(row.position.record)).await?;
-        Ok(found.filter(|found| found.position.record == row.position.record))
+        let rows = self.select_by_id(scope, key_of(row.position.record)).await?;
+        Ok(rows.into_iter().find(|found| found.position.record == row.position.record))
+    }
+
+    async fn select_by_id(&self, scope: Scope, id: Uuid) -> Result<Vec<RequestRow>, Status> {
+        self.select(&RequestQuery { id: Some(id), limit: NAMED_KEYS_MAX, ..self.query(scope) }).await
     }
 
     fn query(&self, scope: Scope) -> RequestQuery {
         RequestQuery {
             cluster: self.calls.cluster_name().to_owned(),
-            methods: (scope.methods != ALL_METHODS).then_some(scope.methods),
+            methods: (scope.methods != ALL_METHODS).then(|| vec![scope.methods]),
             except: scope.except,
             ..RequestQuery::default()
+        }
+    }
+
+    /// A filter by the caller reveals its name, so it selects only among the requests whose callers this reader gets.
+    fn query_with_visible_callers(&self, scope: Scope) -> Result<RequestQuery, Status> {
+        let service = service_of(&scope.methods).unwrap_or(&scope.methods);
+
+        match self.may_read_texts {
+            true if self.services.contains(service) => Ok(self.query(scope)),
+            true if service == ALL_METHODS => Ok(RequestQuery {
+                methods: Some(self.services.iter().cloned().collect()),
+                ..self.query(scope)
+            }),
+            _ => {
+                let message = "a filter by the caller needs a worker of the service that allows this identity `rpcnet/*`";
+                Err(Status::new(Reason::PermissionDenied, Executed::No, message))
+            }
         }
     }
 
