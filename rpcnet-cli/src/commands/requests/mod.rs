@@ -175,7 +175,7 @@ async fn retry_all(stores: &mut Stores, arguments: &ArgMatches) -> rpcnet::Resul
     const PAGE_REQUESTS: usize = 1000;
 
     let filter = filter_of(arguments);
-    let (mut count, mut after) = (0, None);
+    let (mut count, mut skipped, mut after) = (0, 0, None);
     loop {
         let page = stores.list(&filter, PAGE_REQUESTS, after.as_deref()).await?;
 
@@ -185,7 +185,10 @@ async fn retry_all(stores: &mut Stores, arguments: &ArgMatches) -> rpcnet::Resul
                 // It has got its result since the list.
                 Err(error) if error.code() == Some(rpcnet::Code::NotFound) => {}
                 // Another request has its key as its request id. The others must still run.
-                Err(error) if error.code() == Some(rpcnet::Code::InvalidArgument) => output::note(error),
+                Err(error) if error.code() == Some(rpcnet::Code::InvalidArgument) => {
+                    output::note(error);
+                    skipped += 1;
+                }
                 Err(error) => return Err(format!("after {}: {error}", units::count(count, "request")).into()),
             }
         }
@@ -197,11 +200,15 @@ async fn retry_all(stores: &mut Stores, arguments: &ArgMatches) -> rpcnet::Resul
     }
 
     if arguments.get_flag("json") {
-        output::json::print(&json!({ "retried": count, "unreadable": stores.unreadable() }));
+        output::json::print(
+            &json!({ "retried": count, "skipped": skipped, "unreadable": stores.unreadable() }),
+        );
     } else {
         output::line([plain(format_args!("retried {}", units::count(count, "request")))]);
     }
-    Ok(stores.note_unreadable())
+
+    let status = stores.note_unreadable();
+    Ok(if skipped > 0 { ExitCode::FAILURE } else { status })
 }
 
 fn filter_of(arguments: &ArgMatches) -> RequestFilter {

@@ -188,7 +188,7 @@ fn advice_for_refusal(request: &RequestInfo) -> String {
     let ending = if step.is_some_and(|step| step.needs_new_id) {
         " --new-id"
     } else {
-        "\n(If it is refused again, add --new-id.)"
+        "\n(If it is refused again, check the data again, and add --new-id.)"
     };
     format!(
         "the step may have run, and its service cannot tell. Look for the step's id in the data of that service and of its providers.\n\

@@ -42,21 +42,17 @@ pub(super) struct Page {
 }
 
 impl Stores {
-    /// Connects to the workers of `methods`. If the cluster has none, any other one can have the store of a removed service.
+    /// Finds the stores of the workers of `methods`. If the cluster has none, each store can have the requests of a removed service.
     pub(super) async fn find(cluster: &Cluster, methods: Option<&str>) -> Self {
         let methods = methods.filter(|name| *name != "*");
         let service = methods.map(|name| service_of(name).unwrap_or(name));
 
         let mut workers = cluster.workers();
         workers.retain(|worker| worker.member.as_ref().is_none_or(|member| member.condition() != "starting"));
-        match service {
-            Some(service) if workers.iter().any(|worker| worker.may_serve(service)) => {
-                workers.retain(|worker| worker.may_serve(service));
-            }
-            Some(service) => output::note(format_args!(
-                "no worker serves `{service}`; `rpcnet services` lists the services"
-            )),
-            None => {}
+        let serves = |worker: &Worker| service.is_none_or(|service| worker.may_serve(service));
+        let is_served = workers.iter().any(serves);
+        if let (Some(service), false) = (service, is_served) {
+            output::note(format_args!("no worker serves `{service}`; `rpcnet services` lists the services"));
         }
 
         let (mut by_store, mut unreached) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
@@ -67,6 +63,8 @@ impl Stores {
                 Err(error) => unreached.push((worker.name, worker.member, error)),
             }
         }
+
+        by_store.retain(|_, workers| !is_served || workers.iter().any(serves));
 
         let members = cluster.view().into_iter().flat_map(|view| &view.members);
         let failed =
@@ -225,7 +223,7 @@ fn sources_of(store: Uuid, workers: &[Worker], methods: Option<&str>) -> Vec<(Uu
         (Uuid::new_v5(&store, methods.as_bytes()), clients.collect())
     };
     if let Some(methods) = methods {
-        return vec![source(methods, &[], None)];
+        return vec![source(methods, &[], Some(service_of(methods).unwrap_or(methods)))];
     }
 
     let services = BTreeSet::from_iter(workers.iter().flat_map(services_of));
