@@ -149,7 +149,9 @@ class Prometheus(unittest.TestCase):
     def test_alerts_use_existing_metrics_and_are_inactive_in_a_healthy_cluster(self):
         for rule in RULES:
             for metric in re.findall(r"(\w+)[{\[]", rule["expr"]):
-                wait_for(metric, lambda: query(metric))
+                # `compute` has no durable method. `durable/visibility.rs` of `rpcnet-app` finds these at a worker that has one.
+                if not metric.startswith("rpc_open_requests"):
+                    wait_for(metric, lambda: query(metric))
             wait_for(f"an inactive {rule['alert']}", lambda: not query(rule["expr"]))
 
     def test_each_query_of_the_dashboard_returns_data(self):

@@ -51,6 +51,20 @@ async fn the_metrics_have_the_number_and_the_oldest_age_also_while_the_store_is_
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_metrics_of_the_alerts_exist_before_the_first_order() {
+    let mut shop = Shop::start().await;
+    shop.deploy(plain_order).await;
+
+    let words = include_str!("../../../../deploy/alerts.yml").split(['(', '{']);
+    let names = Vec::from_iter(words.filter(|word| word.starts_with("rpc_open_requests")));
+    assert_eq!(names.len(), 2);
+
+    for name in names {
+        assert_eq!(shop.metrics([&format!(r#"{name}{{rpc_method="Checkout/place"}}"#)]).await, [0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn why_names_the_step_of_most_orders_also_at_a_worker_without_calls() {
     let mut shop = Shop::with_open_order().await;
     for (id, cents) in [(8, 5), (9, DECLINED)] {
