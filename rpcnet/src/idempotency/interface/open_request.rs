@@ -125,7 +125,7 @@ pub struct NextRun {
     pub run_in: Option<Duration>,
     /// The runs so far.
     pub history: RunHistory,
-    /// Where and why the run has stopped.
+    /// The step and the error at which the run has stopped.
     pub stop: Stop,
 }
 

@@ -22,7 +22,7 @@ pub struct RequestQuery {
     pub except: Vec<String>,
     /// A request id, or the id of a record. With it, cancelled requests match too, and the rows have their details.
     pub id: Option<Uuid>,
-    /// See [`RequestFilter`](crate::requests::RequestFilter) for this field and the next three.
+    /// Their state. Without it and without `id`, cancelled requests do not match.
     pub state: Option<RequestState>,
     /// The name of their caller.
     pub caller: Option<String>,

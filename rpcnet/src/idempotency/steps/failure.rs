@@ -18,7 +18,7 @@ pub(super) struct Failure {
     pub(super) remedy: Remedy,
 }
 
-/// What a failed request needs to continue.
+/// The action that lets a failed request continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
     /// Another run, possibly after a deployment.

@@ -20,7 +20,7 @@ pub struct RequestInfo {
     pub request_id: Option<Uuid>,
     /// The name of its caller, unless that is anonymous. Private.
     pub caller: Option<String>,
-    /// What it waits for.
+    /// Whether it runs, waits, or needs an operator.
     pub state: RequestState,
     /// The time since its first step.
     pub age: Duration,
@@ -86,7 +86,7 @@ pub struct StepInfo {
     pub name: String,
     /// The id that its function gets, by which its service or provider finds it. [Private](RequestInfo).
     pub id: Option<Uuid>,
-    /// What is known about its effect.
+    /// Its outcome so far.
     pub state: StepState,
     /// Whether its service has a record of its id, and so refuses that even after the permission of an operator.
     pub needs_new_id: bool,

@@ -1,4 +1,4 @@
-//! What an operator does with open requests: list, show, retry and cancel them.
+//! Lists, shows, retries and cancels open requests for an operator.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,8 +20,8 @@ use crate::{
 const PAGE_ROWS_DEFAULT: usize = 100;
 const PAGE_ROWS_MAX: usize = 1000;
 
-/// The number of keys in the error for a request id that several requests have.
-const NAMED_KEYS_MAX: usize = 4;
+/// The maximum number of requests that are read for one id. If several match, the error names them.
+const ROWS_PER_ID_MAX: usize = 4;
 
 /// The caller of an operator's method. It has the right to make that call.
 pub(super) struct Operator {
@@ -182,7 +182,7 @@ impl Operator {
     }
 
     async fn select_by_id(&self, scope: Scope, id: Uuid) -> Result<Vec<RequestRow>, Status> {
-        self.select(&RequestQuery { id: Some(id), limit: NAMED_KEYS_MAX, ..self.query(scope) }).await
+        self.select(&RequestQuery { id: Some(id), limit: ROWS_PER_ID_MAX, ..self.query(scope) }).await
     }
 
     fn query(&self, scope: Scope) -> RequestQuery {
