@@ -11,7 +11,9 @@ use tokio::{runtime::Handle, time::Instant};
 use super::call::LocalCall;
 use crate::{
     base::{Executed, MethodId, Reason, Status, watch},
-    call::{AttemptTerms, DrainNotice, PeerInfo, PriorAttempt, Request, Response, step_call::StepCall},
+    call::{
+        AttemptTerms, DrainNotice, Failure, PeerInfo, PriorAttempt, Request, Response, step_call::StepCall,
+    },
     client::channel::build_retry_head,
     server::dispatcher::RequestDispatcher,
     transport::{Identity, Peer},
@@ -120,7 +122,7 @@ impl LocalCalls {
         let call = self.receive(&dispatcher, Arc::new(peer), request, terms, now, is_stopped);
         let call = call.map_err(|status| status.with_context(&name))?;
 
-        let result = call.run(dispatcher, now).await.and_then(limit_response);
+        let result = call.run(dispatcher, now).await.or_else(Failure::into_result).and_then(limit_response);
         result.map_err(|status| status.with_context(name))
     }
 

@@ -14,7 +14,7 @@ use tracing::Instrument;
 
 use crate::{
     base::{Executed, Reason, ResponseMark, Status, scheduling::requeue, watch},
-    call::{Context, PeerInfo, Request, Response, nested_outcome::Attempts},
+    call::{Context, Failure, PeerInfo, Request, Response, nested_outcome::Attempts},
     codec::Codecs,
     server::{
         call::detached::aborted_status,
@@ -49,7 +49,7 @@ impl LocalCall {
         self,
         dispatcher: Arc<RequestDispatcher>,
         now: Instant,
-    ) -> Result<Response, Status> {
+    ) -> Result<Response, Failure> {
         let Self { mut request, head, peer, memory, runtime, is_stopped } = self;
         request.make_contiguous();
         if let (Some(mark), Some(notice)) = (request.options.get_resume_mark(), &peer.drain_notice) {
@@ -85,7 +85,9 @@ impl LocalCall {
             stream.handle_not_executed();
         }
         served.finish_and_watch(&mut result);
-        origin.explain_result(result)
+
+        let response = origin.explain_result(result)?;
+        if is_not_executed { Err(Failure::not_executed(response)) } else { Ok(response) }
     }
 }
 

@@ -8,7 +8,10 @@ use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use super::call::LocalCall;
 use crate::{
     base::{Executed, Status, task},
-    call::{AttemptTerms, PeerInfo, Request, RequestIdTracker, Response, SentCall, SentRequests},
+    call::{
+        AttemptTerms, PeerInfo, Request, RequestIdTracker, Response, SentCall, SentRequests,
+        step_call::StepCall,
+    },
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
@@ -95,6 +98,7 @@ impl InProcessChannel {
         self.start_runner();
 
         let id = request.tracking_id();
+        let is_first = id.is_some_and(|id| self.request_ids.first_target(id).is_none());
         let identity = request.options.get_on_behalf_of().map(|caller| Identity::new(caller.name()));
         let call = LocalCall {
             head: CallHead {
@@ -107,17 +111,23 @@ impl InProcessChannel {
             runtime: Handle::current(),
             is_stopped: None,
         };
-        call.run(Arc::clone(&self.dispatcher), now).await.inspect_err(|status| {
-            if let (Some(id), Executed::No) = (id, status.executed()) {
+
+        call.run(Arc::clone(&self.dispatcher), now).await.or_else(|failure| {
+            if let (Some(id), Executed::No) = (id, failure.status.executed()) {
                 self.request_ids.record_rejection(id);
+                if is_first {
+                    self.request_ids.forget(id);
+                }
             }
+            failure.into_result()
         })
     }
 
     /// Records an attempt of a keyed call, and returns the earlier ones.
     fn record_attempt(&self, request: &Request) -> Option<Box<RetryHead>> {
         let (id, now) = (request.tracking_id()?, Instant::now().into_std());
-        let prior = self.request_ids.record_attempt(now, id, (), request.options.get_first_sent_at())?;
+        let prior = self.request_ids.record_attempt(now, id, (), request.options.get_first_sent_at());
+        let prior = StepCall::attempts_to_cover(request, prior)?;
         let age = now.saturating_duration_since(prior.first_sent_at);
         Some(Box::new(RetryHead {
             first_attempt_age: age,
@@ -140,18 +150,12 @@ impl CallInvoker for InProcessChannel {
         let now = Instant::now();
         let name = request.name.clone();
         let call = SentCall::of(&request);
-        let new_id = request.tracking_id().filter(|id| self.request_ids.first_target(*id).is_none());
 
         let mut timer = CallTimer::start(&mut request, now);
         let mut result = self.run(request, now).await;
         timer.finish_and_watch(&mut result);
 
-        let mut result = result.map_err(|status| {
-            if let (Some(id), Executed::No) = (new_id, status.executed()) {
-                self.request_ids.forget(id);
-            }
-            status.with_context(name)
-        });
+        let mut result = result.map_err(|status| status.with_context(name));
         call.settle(&*self.request_ids, &mut result);
         result
     }

@@ -390,6 +390,22 @@ async fn an_error_is_recorded_unless_it_is_marked_as_not_executed() {
     assert_eq!(service.0.load(Ordering::Relaxed), 2, "only the second error was recorded");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_call_after_an_error_that_was_not_executed_counts_as_the_first_also_in_process() {
+    let payments = PaymentsClient::in_process(PaymentService::default());
+    let error = payments.pay(ID).await.unwrap_err();
+    assert!(matches!(error, CallError::App(PaymentError::Unavailable)), "{error:?}");
+
+    // After a later record has expired, the server refuses the retries of all earlier calls.
+    for other_id in [8, 9] {
+        payments.pay(Uuid::from_u128(other_id)).await.unwrap_err();
+        tokio::time::sleep(CacheLimits::default().window * 2).await;
+    }
+
+    let error = payments.pay(ID).await.unwrap_err();
+    assert!(matches!(error, CallError::App(PaymentError::Declined)), "{error:?}");
+}
+
 /// An argument that cannot be decoded without a panic.
 #[derive(Debug, serde::Serialize)]
 struct Fragile;
