@@ -87,7 +87,6 @@ impl Service {
         input: TokenStream,
         errors: &mut Errors,
     ) -> Result<Self, TokenStream> {
-        let options = TraitOptions::parse(arguments, errors);
         let mut item = match syn::parse2::<Item>(input.clone()) {
             Ok(Item::Trait(item)) => item,
             Ok(other) => {
@@ -99,6 +98,7 @@ impl Service {
                 return Err(input);
             }
         };
+        let options = TraitOptions::parse(arguments, &item.generics, errors);
         attr::reject_rpc_on_trait(&mut item.attrs, errors);
         let members = std::mem::take(&mut item.items);
         let members = members.into_iter().map(|member| TraitMember::parse(member, errors)).collect();
@@ -113,7 +113,7 @@ impl Service {
         })
     }
 
-    /// The name of the service on the wire.
+    /// The name of the service on the wire, unless each instance of the trait has its own.
     pub(crate) fn wire_name(&self) -> String {
         self.options.name.as_ref().map_or_else(|| names::unraw_name(&self.item.ident), syn::LitStr::value)
     }
@@ -348,6 +348,11 @@ impl Parameter {
             Pat::Ident(pat) => Some(&pat.ident),
             _ => None,
         }
+    }
+
+    /// The variable for the parameter in generated code.
+    pub(crate) fn binding(&self) -> Option<Ident> {
+        self.ident().map(names::generated)
     }
 }
 

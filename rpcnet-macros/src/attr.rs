@@ -5,8 +5,8 @@ use std::time::Duration;
 use proc_macro2::TokenStream;
 use quote::ToTokens;
 use syn::{
-    Attribute, Expr, ExprLit, Lit, LitStr, Meta, Path, Token, parse::Parser, punctuated::Punctuated,
-    spanned::Spanned,
+    Attribute, Expr, ExprLit, Generics, Lit, LitStr, Meta, Path, Token, parse::Parser,
+    punctuated::Punctuated, spanned::Spanned,
 };
 
 use crate::{
@@ -19,6 +19,8 @@ use crate::{
 pub(crate) struct TraitOptions {
     /// The name of the service on the wire. `None` for the name of the trait.
     pub(crate) name: Option<LitStr>,
+    /// The value of `name` if it is no literal: a constant that depends on the parameters of the trait.
+    pub(crate) instance_name: Option<Expr>,
     /// The path of the crate `rpcnet`. `None` for `::rpcnet`.
     pub(crate) krate: Option<Path>,
     /// Present if the schema includes the JSON Schemas of the types.
@@ -85,18 +87,32 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
 };
 
 impl TraitOptions {
-    pub(crate) fn parse(arguments: TokenStream, errors: &mut Errors) -> Self {
-        let mut options = Self::default();
+    pub(crate) fn parse(arguments: TokenStream, generics: &Generics, errors: &mut Errors) -> Self {
+        let (mut options, mut name) = (Self::default(), None);
         for meta in TRAIT_ARGUMENTS.parse(arguments, errors) {
             match TRAIT_ARGUMENTS.argument_name(&meta) {
-                Some("name") => set_once(&mut options.name, parse_wire_name(&meta, errors), &meta, errors),
+                Some("name") => set_once(&mut name, Some(meta.clone()), &meta, errors),
                 Some("crate") => set_once(&mut options.krate, parse_crate_path(&meta, errors), &meta, errors),
                 Some("schemars") => set_once(&mut options.schemars, parse_flag(&meta, errors), &meta, errors),
                 _ => TRAIT_ARGUMENTS.report_unknown(&meta, errors),
             }
         }
+
+        if let Some(meta) = &name {
+            match name_value_expr(meta) {
+                Some(value) if uses_parameter(value, generics) => options.instance_name = Some(value.clone()),
+                _ => options.name = parse_wire_name(meta, errors),
+            }
+        }
         options
     }
+}
+
+/// Any other constant would give all services of the trait one name.
+fn uses_parameter(value: &Expr, generics: &Generics) -> bool {
+    let types = generics.type_params().map(|param| &param.ident);
+    let mut params = types.chain(generics.const_params().map(|param| &param.ident));
+    params.any(|param| names::contains_ident(&value.to_token_stream(), &param.to_string()))
 }
 
 impl MethodOptions {

@@ -36,6 +36,24 @@ pub(crate) fn check(service: &mut Service, errors: &mut Errors) {
     }
     remove_duplicate_methods(service, errors);
     check_wire_names(service, errors);
+    check_durable_name(service, errors);
+}
+
+/// A store finds the open requests of a method by its name. The workers of `Repo<User>` would continue those of `Repo<Product>`.
+fn check_durable_name(service: &Service, errors: &mut Errors) {
+    let generics = &service.item.generics;
+    let has_instances = generics.type_params().next().is_some() || generics.const_params().next().is_some();
+    if !has_instances || service.options.instance_name.is_some() {
+        return;
+    }
+
+    for durable in service.methods().filter_map(|method| method.options.durable.as_ref()) {
+        errors.report(
+            durable,
+            "a durable method of a generic trait needs a name for each type: workers would otherwise continue the requests of \
+             other types; write `#[rpc_trait(name = T::SERVICE)]` with a constant of a parameter",
+        );
+    }
 }
 
 fn check_trait(service: &Service, errors: &mut Errors) {

@@ -1,6 +1,6 @@
 //! Names of generated items, ids of methods on the wire, and types as text.
 
-use proc_macro2::{Delimiter, Ident, Spacing, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, Group, Ident, Spacing, Span, TokenStream, TokenTree};
 use quote::format_ident;
 use syn::ext::IdentExt;
 
@@ -20,18 +20,51 @@ pub(crate) fn parse_name(name: &syn::LitStr) -> Option<Ident> {
 
 /// The name of a generated item: `OrdersClient` for the trait `Orders`.
 pub(crate) fn with_suffix(service: &Ident, suffix: &str) -> Ident {
-    format_ident!("{}{suffix}", service.unraw(), span = service.span())
+    generated(&format_ident!("{}{suffix}", service.unraw(), span = service.span()))
+}
+
+/// Marks a name as created by the macro, so that the compiler reports no lints at it. Errors and editors still point to its position.
+pub(crate) fn generated(ident: &Ident) -> Ident {
+    let mut generated = ident.clone();
+    generated.set_span(generated_span(ident.span()));
+    generated
+}
+
+/// Like [`generated`], for a copy of the user's code.
+pub(crate) fn generated_copy(tokens: TokenStream) -> TokenStream {
+    map_spans(tokens, &generated_span)
+}
+
+/// Replaces the span of each token, except that of `$crate`, which selects the crate.
+pub(crate) fn map_spans(tokens: TokenStream, map: &dyn Fn(Span) -> Span) -> TokenStream {
+    let replace = |mut token: TokenTree| {
+        let span = token.span();
+        match &token {
+            TokenTree::Ident(ident) if ident == "$crate" => return token,
+            TokenTree::Group(group) => {
+                token = Group::new(group.delimiter(), map_spans(group.stream(), map)).into();
+            }
+            _ => {}
+        }
+        token.set_span(map(span));
+        token
+    };
+    tokens.into_iter().map(replace).collect()
+}
+
+fn generated_span(position: Span) -> Span {
+    Span::call_site().located_at(position)
 }
 
 /// The name of the static descriptor of a method. Keeps the case of the method's name, because two methods can differ only in
 /// case.
 pub(crate) fn descriptor_ident(method: &Ident) -> Ident {
-    format_ident!("__RPCNET_{}", method.unraw())
+    generated(&format_ident!("__RPCNET_METHOD_{}", method.unraw()))
 }
 
 /// The name of the function that returns a method with its types.
 pub(crate) fn typed_method_ident(method: &Ident) -> Ident {
-    format_ident!("__rpcnet_{}", method.unraw())
+    generated(&format_ident!("__rpcnet_method_{}", method.unraw()))
 }
 
 /// Returns a name for a generated type parameter that does not occur in the trait: `C`, or else `C2`, `C3` and so on.

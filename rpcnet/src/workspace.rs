@@ -26,6 +26,10 @@ pub use crate::call::{
 // `rpcnet-http` uses the protocol for HTTP calls with an idempotency key.
 pub use crate::base::{Handover, HandoverNote, HandoverStep, ServerRecords};
 
+// Services with one name. `rpcnet-cluster` selects the workers with the type arguments of a call, and finds such
+// services in the reports of workers.
+pub use crate::descriptor::{NAME_ADVICE, ServerTypes, ServiceVersion, TypeArguments, TypeMatch};
+
 // Error texts of the protocol. `rpcnet-cluster` and `rpcnet-http` recognize the errors of other processes that
 // have no reason of their own.
 pub use crate::base::Sentence;

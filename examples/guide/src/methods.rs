@@ -92,6 +92,28 @@ async fn a_trait_can_be_generic() -> rpcnet::Result<()> {
     Ok(())
 }
 
+// ANCHOR: named
+trait Entity {
+    const SERVICE: &'static str;
+}
+
+#[rpc_trait(name = T::SERVICE)]
+trait Repo<T: Entity> {
+    async fn delete(&self, id: u64) -> rpcnet::Result<()>;
+}
+
+struct User;
+
+impl Entity for User {
+    const SERVICE: &'static str = "Users";
+}
+// ANCHOR_END: named
+
+#[test]
+fn the_name_can_depend_on_a_type() {
+    assert!(rpcnet::schema::Schema::of::<RepoClient<User>>().services.contains_key("Users"));
+}
+
 mod platform {
     /// An internal crate that re-exports `rpcnet` under another name.
     pub(crate) use ::rpcnet as rpc;

@@ -423,7 +423,7 @@ async fn no_layer_runs_for_a_client_that_the_worker_cannot_verify() {
         let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
         let mut request = Request::untyped(method, Vec::new(), options);
         (request.idempotency, request.request_id) = (Idempotency::Keyed, Some(Uuid::new_v4()));
-        let terms = AttemptTerms { wait: None, handover };
+        let terms = AttemptTerms { handover, ..AttemptTerms::default() };
         channel.connect_lazy().invoke_attempt(request, terms).await.unwrap_err().status
     };
 

@@ -10,6 +10,7 @@ mod deployments;
 mod durable;
 mod environment;
 mod errors;
+mod generic_services;
 mod gossip_keys;
 mod keys;
 #[cfg(unix)]

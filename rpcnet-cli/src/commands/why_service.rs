@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use futures_util::{StreamExt, stream};
 use rpcnet::workspace::service_of;
 use rpcnet_cluster::status::{
-    Cause, Evidence, Member, MemberState, Reading, STATUS_METHOD, Survey, diagnose, is_in,
+    Cause, Evidence, Member, MemberState, Reading, STATUS_METHOD, Survey, diagnose, find_name_conflict, is_in,
 };
 
 use crate::{
@@ -46,6 +46,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, is_json: bool) -> rpcnet:
             Some(Cause { method: method.clone(), workers: vec![member.name()], problem })
         })
     }));
+    tree.causes.extend(find_name_conflict(service, &readings));
     tree.causes.sort_by_key(|cause| cause.problem.severity);
 
     if is_json {

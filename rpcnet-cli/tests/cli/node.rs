@@ -69,6 +69,15 @@ trait NextOrders {
 impl NextOrders for () {}
 
 #[rpc_trait]
+trait Cache<T> {
+    async fn get(&self) -> rpcnet::Result<Option<T>> {
+        Ok(None)
+    }
+}
+
+impl<T> Cache<T> for () {}
+
+#[rpc_trait]
 trait Ticks {
     /// Counts forever.
     #[rpc(read, resume = "after")]
@@ -231,6 +240,8 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
         "plaintext" => Server::builder().service(desk),
         "no service" | "no service without status" => secured.serve_schema(),
         "next version" => secured.serve_schema().service(NextOrdersServer::new(())),
+        "cache of names" => secured.service(CacheServer::<_, String>::new(())),
+        "cache of numbers" => secured.service(CacheServer::<_, u64>::new(())),
         "clock with tokens" => {
             secured.serve_schema().service(ticks).layer(rpcnet::layer::AuthorizeLayer::new(|request| {
                 request.set_credentials_lifetime(Duration::from_millis(300));

@@ -18,6 +18,7 @@ mod call_report;
 mod driver;
 mod failed_attempts;
 mod failed_worker;
+mod generic_service;
 mod handover;
 mod hedge;
 mod latency_histogram;

@@ -19,7 +19,10 @@ use uuid::Uuid;
 use crate::{
     balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
     base::{Instance, Standing},
-    dispatch::methods::{MethodKey, Methods},
+    dispatch::{
+        generic_service::GenericService,
+        methods::{MethodKey, Methods},
+    },
     registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
 
@@ -125,8 +128,29 @@ impl WorkerSelection {
     /// Returns whether the worker matches the selector, and may have the method. It can be draining.
     pub(crate) fn serves(&self, worker: &Worker, request: &Request) -> bool {
         self.selects(worker)
-            && worker.may_serve(&request.name)
+            && self.has_service(worker, request)
             && !worker.endpoint().lacks_method(request.method)
+    }
+
+    /// Returns whether the worker may have the service of the call, with its type arguments.
+    #[inline]
+    pub(crate) fn has_service(&self, worker: &Worker, request: &Request) -> bool {
+        let has_types =
+            |service: GenericService<'_>| service.accepts(worker, &self.registry.snapshot().workers);
+        worker.may_serve(&request.name) && self.generic_service(request).is_none_or(has_types)
+    }
+
+    /// Returns whether the call must avoid a worker that turns out to have only similar type arguments.
+    #[inline]
+    pub(crate) fn needs_same_types(&self, request: &Request) -> bool {
+        self.generic_service(request)
+            .is_some_and(|service| service.has_own_worker(&self.registry.snapshot().workers))
+    }
+
+    #[inline]
+    fn generic_service<'a>(&'a self, request: &'a Request) -> Option<GenericService<'a>> {
+        let types = request.options.get_type_arguments()?;
+        Some(GenericService { method_name: &request.name, types, selector: self.selector() })
     }
 
     /// Returns the store that all workers of a method share for as long as this snapshot is valid.
@@ -138,7 +162,7 @@ impl WorkerSelection {
         snapshot: &Arc<Snapshot>,
         request: &Request,
     ) -> Option<Uuid> {
-        if let Some(store) = self.state_for(now, snapshot).common_stores.get(&request.method) {
+        if let Some(store) = self.state_for(now, snapshot).common_stores.get(&request.dispatch_id()) {
             return Some(*store);
         }
 
@@ -151,7 +175,7 @@ impl WorkerSelection {
 
         let known = &mut self.state_for(now, snapshot).common_stores;
         if known.len() < Methods::RECORDS_MAX {
-            known.insert(request.method, store);
+            known.insert(request.dispatch_id(), store);
         }
         Some(store)
     }
@@ -199,7 +223,7 @@ impl WorkerSelection {
         is_suitable: impl Fn(&Worker) -> bool,
     ) -> Option<&'a Worker> {
         let check = |index: usize| {
-            check_worker(now, request.method, &snapshot.workers[index], &is_suitable)
+            check_worker(now, request.dispatch_id(), &snapshot.workers[index], &is_suitable)
                 .map(|worker| worker.for_call(request))
         };
         let state = &mut *self.state_for(now, snapshot);
@@ -208,7 +232,7 @@ impl WorkerSelection {
         {
             return Some(&snapshot.workers[index]);
         }
-        state.refresh_subset(now, snapshot, request.method);
+        state.refresh_subset(now, snapshot, request.dispatch_id());
         let index = state.picker.pick_by_sampling(&state.subset, check)?;
         state.bursts.start(now, index);
         Some(&snapshot.workers[index])

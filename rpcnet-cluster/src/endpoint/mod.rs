@@ -36,7 +36,8 @@ use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, Status,
     transport::Transport,
     workspace::{
-        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, task, text::Printable, watch,
+        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, ServerTypes, TypeArguments,
+        TypeMatch, task, text::Printable, watch,
     },
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -117,6 +118,7 @@ impl EndpointFactory {
             is_reachable: AtomicBool::new(true),
             missing_methods: MissingMethods::default(),
             first_store: OnceLock::new(),
+            first_types: OnceLock::new(),
             state: Mutex::default(),
             node_reports: self.node_reports.clone(),
         })
@@ -138,6 +140,8 @@ pub(crate) struct Endpoint {
     missing_methods: MissingMethods,
     /// The shared store that a member has first announced. Each keyed call reads it for all workers, so it has no lock.
     first_store: OnceLock<Option<Uuid>>,
+    /// The type arguments that a member has announced.
+    first_types: OnceLock<ServerTypes>,
     state: Mutex<EndpointState>,
     /// Whether `state.reachability` is `Reachable`. Each call checks several workers, and locking them would cost more than the
     /// selection itself.
@@ -354,6 +358,20 @@ impl Endpoint {
             return store()?;
         }
         *self.first_store.get().or_else(|| store().map(|store| self.first_store.get_or_init(|| store)))?
+    }
+
+    /// Compares the type arguments of a call with those of the worker. They count as the same until it is connected.
+    pub(crate) fn compare_types(&self, types: &TypeArguments) -> TypeMatch {
+        if let Some(known) = self.first_types.get() {
+            return known.compare(types);
+        }
+        let Some(announced) = self.channel.server_types() else { return TypeMatch::Same };
+
+        // A restarted member gets a new endpoint. An address in a list can lead to another program after a restart.
+        if self.instance.generation == Instance::UNKNOWN_GENERATION {
+            return announced.compare(types);
+        }
+        self.first_types.get_or_init(|| announced).compare(types)
     }
 
     /// Returns the last failure of the worker.

@@ -7,6 +7,7 @@ mod calls;
 mod diagnosis;
 mod graph;
 mod problem_log;
+mod same_name;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
 use rpcnet::{
     CallOptions, KeyedCallStats, ServerHandle, ServerLoad,
-    workspace::{ErrorSample, FullLimit, OpenSummary},
+    workspace::{ErrorSample, FullLimit, OpenSummary, ServiceVersion},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -25,6 +26,7 @@ pub use self::{
     calls::{CallCounts, CallSummary},
     diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose, long_queue, rough_age},
     graph::{CallTree, Cause, MethodRow, MethodState, is_in},
+    same_name::find_name_conflict,
     survey::{Reading, Survey},
 };
 pub use crate::base::Standing;
@@ -256,6 +258,9 @@ pub struct MethodEjection {
 pub struct ServerStatus {
     /// The methods of the application, each with the identity patterns that may call it, or with `None` if it has no access rule.
     pub methods: BTreeMap<String, Option<Vec<String>>>,
+    /// The typed services by name. Empty for releases before 0.2.5.
+    #[serde(default)]
+    pub services: BTreeMap<String, ServiceVersion>,
     /// The calls that the process has served.
     pub calls: CallCounts,
     /// The part of `calls` that got the response of an earlier call with the same request id.
@@ -395,6 +400,7 @@ impl ServerStatus {
 
         Self {
             methods: methods.collect(),
+            services: server.service_versions(),
             calls,
             replayed,
             running: server.load().running(),

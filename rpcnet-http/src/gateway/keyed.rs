@@ -36,7 +36,11 @@ pub(super) async fn invoke(
     let client = client.with(CallOptions::new().metadata(Metadata::new()));
     caller.has_token = false;
 
-    let routed = request.clone_without_items();
+    let mut routed = request.clone_without_items();
+    if let Some(server) = process.server.get() {
+        server.add_type_arguments(&mut routed);
+    }
+
     match forward::invoke(&client, &caller, routed, &request.name, caller_timeout).await {
         // The key can have moved away from this worker, for example because it drains.
         Err(status) if status.reason() == Reason::DedupWindowExceeded && keys::is_retry(&request) => {

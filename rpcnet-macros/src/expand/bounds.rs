@@ -50,7 +50,6 @@ impl<'s> Expansion<'s> {
         let declare = |index, ty: TokenStream| {
             let alias = alias_ident(index);
             quote! {
-                #[allow(dead_code, type_alias_bounds, reason = "generated code: the bounds declare associated types")]
                 type #alias #generics #where_clause = <#ty as #private::WithParams<(#(#params,)*)>>::Type;
             }
         };

@@ -30,7 +30,6 @@ impl Expansion<'_> {
             #[doc = #details]
             #blank_line
             #(#attrs)*
-            #[allow(dead_code, reason = "generated code: the crate may use only the server")]
             #vis struct #client #generics #where_clause {
                 stub: #private::Stub<#invoker>,
                 #phantom
@@ -52,17 +51,13 @@ impl Expansion<'_> {
             true => Some(self.client_method(method)),
             false => self.rejected_client_method(method),
         });
-        let layouts = self.valid_methods().map(|method| {
-            let (cfgs, typed_method) = (method.cfg_attrs(), self.typed_method_call(method));
-            quote!(#(#cfgs)* #typed_method.layout())
-        });
+        let (descriptor, layouts) = (self.service_reference(), self.layouts_function());
         quote! {
             #connect
 
             #in_process
 
             #(#cfgs)*
-            #[allow(dead_code, reason = "generated code: the crate may use only the server, or only some methods")]
             impl #impl_generics #client #args #where_clause {
                 /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
                 /// cluster, or any other `CallInvoker`.
@@ -83,7 +78,7 @@ impl Expansion<'_> {
 
             impl #impl_generics #private::HasSchema for #client #args #where_clause {
                 fn service_layout() -> (&'static #private::ServiceDescriptor, #private::Vec<&'static #private::MethodLayout>) {
-                    (&__RPCNET_SERVICE, #private::Into::into([#(#layouts),*]))
+                    (#descriptor, #layouts())
                 }
             }
 
@@ -99,7 +94,6 @@ impl Expansion<'_> {
         let where_clause = generics.where_clause;
         let params = self.generic_arguments();
         quote! {
-            #[allow(dead_code, reason = "generated code: the crate may use only the server")]
             impl #impl_generics #client<#(#params,)* #private::Channel> #where_clause {
                 /// Connects to the server at `address`.
                 ///
@@ -127,7 +121,6 @@ impl Expansion<'_> {
         let (params, bounded_param, service) =
             (self.generic_arguments(), self.bounded_service_param(), hygienic_ident("service"));
         quote! {
-            #[allow(dead_code, reason = "generated code: the crate may call only over a network")]
             impl #impl_generics #client<#(#params,)* #private::InProcessChannel> #where_clause {
                 /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
                 #[must_use]
@@ -163,7 +156,8 @@ impl Expansion<'_> {
     }
 
     fn client_method(&self, method: &Method) -> TokenStream {
-        let (private, vis, ident) = (&self.private, &self.service.item.vis, &method.sig.ident);
+        let (private, vis, ident) =
+            (&self.private, &self.service.item.vis, names::generated(&method.sig.ident));
         let (attrs, docs) = (ast::forwarded_attrs(&method.attrs), self.default_docs(method));
         let parameters = client_parameters(method).map(|(ident, ty)| quote!(#ident: #ty));
         let (arguments, request_id) = (argument_values(method), self.request_id_argument(method));
@@ -190,12 +184,12 @@ impl Expansion<'_> {
 
     /// The stub of a call, and the statement that creates it for a method with `route`.
     fn stub_for(&self, method: &Method) -> (TokenStream, TokenStream) {
-        let key = method.options.route.as_ref().and_then(|name| method.argument(&name.value())?.ident());
+        let key = method.options.route.as_ref().and_then(|name| method.argument(&name.value())?.binding());
         let Some(key) = key else { return (TokenStream::new(), quote!(self.stub)) };
 
         let (private, stub) = (&self.private, hygienic_ident("stub"));
-        let descriptor = names::descriptor_ident(&method.sig.ident);
-        (quote!(let #stub = #private::Stub::routed(&self.stub, &#descriptor, &#key)?;), quote!(#stub))
+        let descriptor = self.method_reference(method);
+        (quote!(let #stub = #private::Stub::routed(&self.stub, #descriptor, &#key)?;), quote!(#stub))
     }
 
     /// The `Position` of a resumable stream. The compiler reports a wrong type at the type of `argument`.
@@ -220,7 +214,7 @@ impl Expansion<'_> {
     /// The request id for `Stub::call`: the `request_id` parameter. The stub generates the id of a keyed method without one.
     fn request_id_argument(&self, method: &Method) -> TokenStream {
         let private = &self.private;
-        match method.parameter(ParameterRole::RequestId).and_then(Parameter::ident) {
+        match method.parameter(ParameterRole::RequestId).and_then(Parameter::binding) {
             Some(request_id) => quote!(#private::Option::Some(#request_id)),
             None => quote!(#private::Option::None),
         }
@@ -262,7 +256,7 @@ impl Expansion<'_> {
 }
 
 /// The parameters of the client's method: those of the trait's method without the context.
-fn client_parameters(method: &Method) -> impl Iterator<Item = (&syn::Ident, &syn::Type)> {
+fn client_parameters(method: &Method) -> impl Iterator<Item = (syn::Ident, &syn::Type)> {
     let parameters = method.parameters.iter().filter(|parameter| parameter.role != ParameterRole::Context);
-    parameters.filter_map(|parameter| Some((parameter.ident()?, &parameter.ty)))
+    parameters.filter_map(|parameter| Some((parameter.binding()?, &parameter.ty)))
 }

@@ -22,7 +22,6 @@ impl Expansion<'_> {
             #[doc = #summary]
             #blank_line
             #(#attrs)*
-            #[allow(dead_code, reason = "generated code: the crate may use only the client")]
             #vis struct #server #generics #where_clause {
                 service: #private::Arc<#service_param>,
                 #phantom
@@ -38,7 +37,6 @@ impl Expansion<'_> {
         let phantom = self.phantom_field().map(|(_, value)| value);
         let (service_impl, traits) = (self.service_impl(), self.server_traits());
         quote! {
-            #[allow(dead_code, reason = "generated code: the crate may use only the client")]
             impl #impl_generics #server #args #where_clause {
                 /// Creates a service from an implementation of the trait.
                 #[must_use]
@@ -76,17 +74,18 @@ impl Expansion<'_> {
         self.add_wire_bounds(&mut generics);
         let (impl_generics, args, where_clause) = generics.split_for_impl();
         let (service, routes) = (hygienic_ident("service"), hygienic_ident("routes"));
+        let descriptor = self.service_reference();
         let method_routes =
             self.valid_methods().filter(|_| self.valid).map(|method| self.method_route(method));
         quote! {
             impl #impl_generics #private::Service for #server #args #where_clause {
                 fn descriptor(&self) -> &'static #private::ServiceDescriptor {
-                    &__RPCNET_SERVICE
+                    #descriptor
                 }
 
                 fn routes(self) -> #private::Routes {
                     let #service = self.service;
-                    let #routes = #private::Routes::new(&__RPCNET_SERVICE);
+                    let #routes = #private::Routes::new(#descriptor);
                     #(#method_routes)*
                     #routes
                 }
@@ -109,7 +108,7 @@ impl Expansion<'_> {
             takes_request_id.then(|| quote!(let #request_id = #private::request_id(&#context);));
         let arguments = argument_values(method);
         let passed = method.parameters.iter().map(|parameter| match parameter.role {
-            ParameterRole::Argument | ParameterRole::Stream => parameter.ident().to_token_stream(),
+            ParameterRole::Argument | ParameterRole::Stream => parameter.binding().to_token_stream(),
             ParameterRole::RequestId => request_id.to_token_stream(),
             ParameterRole::Context => context.to_token_stream(),
         });

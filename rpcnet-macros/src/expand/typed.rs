@@ -16,7 +16,7 @@ impl Expansion<'_> {
         let (impl_generics, _, where_clause) = generics.split_for_impl();
         let methods = self.valid_methods().map(|method| {
             let (cfgs, ident) = (method.cfg_attrs(), &method.sig.ident);
-            let (descriptor, function) = (names::descriptor_ident(ident), names::typed_method_ident(ident));
+            let (descriptor, function) = (self.method_reference(method), names::typed_method_ident(ident));
             let (types, arguments) = self.argument_types(method);
             let (ok, err) = self.response_types(method);
             let method_type = self.with_alias_span(method, quote!(#private::Method<#types, #ok, #err>));
@@ -25,7 +25,7 @@ impl Expansion<'_> {
             quote! {
                 #(#cfgs)*
                 fn #function #impl_generics() -> #method_type #where_clause {
-                    #private::Method::new(&#descriptor, #arguments, #response) #described .probe_error().with_error_printer()
+                    #private::Method::new(#descriptor, #arguments, #response) #described .probe_error().with_error_printer()
                 }
             }
         });

@@ -29,36 +29,28 @@ pub trait Compute: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static {
 /// Cheap to clone. `C` is the type that sends the calls: by default a `Channel` to one server.
 ///
 /// Calculates numbers and charges accounts.
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 pub struct ComputeClient<C = ::rpcnet::private::Channel> {
     stub: ::rpcnet::private::Stub<C>,
 }
 /// A service that runs an implementation of [`Compute`]. Add it to a server with `ServerBuilder::service`.
 ///
 /// Calculates numbers and charges accounts.
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 pub struct ComputeServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
 #[doc(hidden)]
 pub use ::rpcnet::private::LocalClient as _;
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
 const _: () = {
-    static __RPCNET_square: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_square: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "square",
             "Compute/square",
         )
         .idempotency(::rpcnet::private::Idempotency::Idempotent)
         .arguments(&[("n", "i64")])
         .response("Result<i64, ComputeError>")
-        .docs("Returns the square of `n`.");
-    static __RPCNET_charge: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+        .docs("Returns the square of `n`.")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_charge: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "charge",
             "Compute/charge",
         )
@@ -67,47 +59,58 @@ const _: () = {
         .response("Result<Receipt, ComputeError>")
         .docs(
             "Charges an account. A retry with the same request id does not charge it again.",
-        );
-    static __RPCNET_launch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+        )
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_launch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "launch",
             "Compute/launch",
         )
         .arguments(&[("target", "String")])
-        .response("rpcnet::Result<()>");
+        .response("rpcnet::Result<()>")
+        .in_service(__rpcnet_layouts);
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "Compute",
-        &[&__RPCNET_square, &__RPCNET_charge, &__RPCNET_launch],
+        &[&__RPCNET_METHOD_square, &__RPCNET_METHOD_charge, &__RPCNET_METHOD_launch],
         "Calculates numbers and charges accounts.",
     );
-    fn __rpcnet_square() -> ::rpcnet::private::Method<(i64,), i64, ComputeError> {
+    fn __rpcnet_layouts() -> ::rpcnet::private::Vec<
+        &'static ::rpcnet::private::MethodLayout,
+    > {
+        ::rpcnet::private::Into::into([
+            __rpcnet_method_square().layout(),
+            __rpcnet_method_charge().layout(),
+            __rpcnet_method_launch().layout(),
+        ])
+    }
+    fn __rpcnet_method_square() -> ::rpcnet::private::Method<(i64,), i64, ComputeError> {
         ::rpcnet::private::Method::new(
-                &__RPCNET_square,
+                &__RPCNET_METHOD_square,
                 ::rpcnet::private::arguments_1::<i64>(),
                 ::rpcnet::private::response_marshallers::<i64, ComputeError>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_charge() -> ::rpcnet::private::Method<
+    fn __rpcnet_method_charge() -> ::rpcnet::private::Method<
         (String, u64),
         Receipt,
         ComputeError,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_charge,
+                &__RPCNET_METHOD_charge,
                 ::rpcnet::private::arguments_2::<String, u64>(),
                 ::rpcnet::private::response_marshallers::<Receipt, ComputeError>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_launch() -> ::rpcnet::private::Method<
+    fn __rpcnet_method_launch() -> ::rpcnet::private::Method<
         (String,),
         <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Ok,
         <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Err,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_launch,
+                &__RPCNET_METHOD_launch,
                 ::rpcnet::private::arguments_1::<String>(),
                 ::rpcnet::private::response_marshallers::<
                     <rpcnet::Result<()> as ::rpcnet::private::MethodResult>::Ok,
@@ -117,7 +120,6 @@ const _: () = {
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ComputeClient<::rpcnet::private::Channel> {
         /// Connects to the server at `address`.
         ///
@@ -131,10 +133,6 @@ const _: () = {
             ::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl ComputeClient<::rpcnet::private::InProcessChannel> {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -142,10 +140,6 @@ const _: () = {
             Self::new(::rpcnet::private::in_process(ComputeServer::<S>::new(service)))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<C: ::rpcnet::private::CallInvoker> ComputeClient<C> {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -170,7 +164,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<i64, ::rpcnet::private::CallError<ComputeError>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_square(),
+                __rpcnet_method_square(),
                 ::rpcnet::private::Option::None,
                 (n,),
             );
@@ -188,7 +182,7 @@ const _: () = {
         > {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_charge(),
+                __rpcnet_method_charge(),
                 ::rpcnet::private::Option::Some(request_id),
                 (account, cents),
             );
@@ -206,7 +200,7 @@ const _: () = {
         > {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_launch(),
+                __rpcnet_method_launch(),
                 ::rpcnet::private::Option::None,
                 (target,),
             );
@@ -219,14 +213,7 @@ const _: () = {
             &'static ::rpcnet::private::ServiceDescriptor,
             ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
         ) {
-            (
-                &__RPCNET_SERVICE,
-                ::rpcnet::private::Into::into([
-                    __rpcnet_square().layout(),
-                    __rpcnet_charge().layout(),
-                    __rpcnet_launch().layout(),
-                ]),
-            )
+            (&__RPCNET_SERVICE, __rpcnet_layouts())
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for ComputeClient<C> {
@@ -244,7 +231,6 @@ const _: () = {
             ::rpcnet::private::debug_client(f, "ComputeClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<S: Compute> ComputeServer<S> {
         /// Creates a service from an implementation of the trait.
         #[must_use]
@@ -266,7 +252,8 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_square()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_square())
+                    .with_http_status(),
                 &service,
                 |service, _context, (n,)| async move {
                     <S as Compute>::square(&*service, n).await
@@ -274,7 +261,8 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_charge()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_charge())
+                    .with_http_status(),
                 &service,
                 |service, context, (account, cents)| async move {
                     let request_id = ::rpcnet::private::request_id(&context);
@@ -283,7 +271,8 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_launch()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_launch())
+                    .with_http_status(),
                 &service,
                 |service, context, (target,)| async move {
                     <rpcnet::Result<
@@ -318,4 +307,8 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<S> ::rpcnet::private::Used<ComputeClient, ComputeServer<S>>
+    for __RpcnetPrivate {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };

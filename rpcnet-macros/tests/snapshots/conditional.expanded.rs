@@ -33,13 +33,11 @@ trait Shapes: crate::vendored::rpcnet::private::Send + crate::vendored::rpcnet::
 ///
 /// Cheap to clone. `C` is the type that sends the calls: by default a `Channel` to one server.
 #[cfg(feature = "shapes")]
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 struct ShapesClient<C = crate::vendored::rpcnet::private::Channel> {
     stub: crate::vendored::rpcnet::private::Stub<C>,
 }
 /// A service that runs an implementation of [`Shapes`]. Add it to a server with `ServerBuilder::service`.
 #[cfg(feature = "shapes")]
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 struct ShapesServer<S> {
     service: crate::vendored::rpcnet::private::Arc<S>,
 }
@@ -47,60 +45,70 @@ struct ShapesServer<S> {
 #[doc(hidden)]
 use crate::vendored::rpcnet::private::LocalClient as _;
 #[cfg(feature = "shapes")]
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
+#[allow(deprecated)]
 const _: () = {
     #[cfg(unix)]
-    static __RPCNET_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "area",
             "Shapes/area",
         )
         .arguments(&[("shape", "Shape")])
-        .response("Result<f64, Error>");
+        .response("Result<f64, Error>")
+        .in_service(__rpcnet_layouts);
     #[cfg(not(unix))]
-    static __RPCNET_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "area",
             "Shapes/area",
         )
         .arguments(&[("shape", "Shape"), ("scale", "f64")])
-        .response("Result<f64, Error>");
-    static __RPCNET_type: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
+        .response("Result<f64, Error>")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_type: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "type",
             "Shapes/type",
         )
         .arguments(&[("struct", "u8")])
-        .response("ShapeResult");
-    static __RPCNET_twice: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
+        .response("ShapeResult")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_twice: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "twice",
             "Shapes/twice",
         )
         .arguments(&[("n", "u8")])
-        .response("ShapeResult");
+        .response("ShapeResult")
+        .in_service(__rpcnet_layouts);
     static __RPCNET_SERVICE: crate::vendored::rpcnet::private::ServiceDescriptor = crate::vendored::rpcnet::private::ServiceDescriptor::new(
         "Shapes",
         &[
             #[cfg(unix)]
-            &__RPCNET_area,
+            &__RPCNET_METHOD_area,
             #[cfg(not(unix))]
-            &__RPCNET_area,
-            &__RPCNET_type,
-            &__RPCNET_twice,
+            &__RPCNET_METHOD_area,
+            &__RPCNET_METHOD_type,
+            &__RPCNET_METHOD_twice,
         ],
         "",
     );
+    fn __rpcnet_layouts() -> crate::vendored::rpcnet::private::Vec<
+        &'static crate::vendored::rpcnet::private::MethodLayout,
+    > {
+        crate::vendored::rpcnet::private::Into::into([
+            #[cfg(unix)]
+            __rpcnet_method_area().layout(),
+            #[cfg(not(unix))]
+            __rpcnet_method_area().layout(),
+            __rpcnet_method_type().layout(),
+            __rpcnet_method_twice().layout(),
+        ])
+    }
     #[cfg(unix)]
-    fn __rpcnet_area() -> crate::vendored::rpcnet::private::Method<
+    fn __rpcnet_method_area() -> crate::vendored::rpcnet::private::Method<
         (Shape,),
         f64,
         Error,
     > {
         crate::vendored::rpcnet::private::Method::new(
-                &__RPCNET_area,
+                &__RPCNET_METHOD_area,
                 crate::vendored::rpcnet::private::arguments_1::<Shape>(),
                 crate::vendored::rpcnet::private::response_marshallers::<f64, Error>(),
             )
@@ -108,26 +116,26 @@ const _: () = {
             .with_error_printer()
     }
     #[cfg(not(unix))]
-    fn __rpcnet_area() -> crate::vendored::rpcnet::private::Method<
+    fn __rpcnet_method_area() -> crate::vendored::rpcnet::private::Method<
         (Shape, f64),
         f64,
         Error,
     > {
         crate::vendored::rpcnet::private::Method::new(
-                &__RPCNET_area,
+                &__RPCNET_METHOD_area,
                 crate::vendored::rpcnet::private::arguments_2::<Shape, f64>(),
                 crate::vendored::rpcnet::private::response_marshallers::<f64, Error>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_type() -> crate::vendored::rpcnet::private::Method<
+    fn __rpcnet_method_type() -> crate::vendored::rpcnet::private::Method<
         (u8,),
         <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
         <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
     > {
         crate::vendored::rpcnet::private::Method::new(
-                &__RPCNET_type,
+                &__RPCNET_METHOD_type,
                 crate::vendored::rpcnet::private::arguments_1::<u8>(),
                 crate::vendored::rpcnet::private::response_marshallers::<
                     <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
@@ -137,13 +145,13 @@ const _: () = {
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_twice() -> crate::vendored::rpcnet::private::Method<
+    fn __rpcnet_method_twice() -> crate::vendored::rpcnet::private::Method<
         (u8,),
         <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
         <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Err,
     > {
         crate::vendored::rpcnet::private::Method::new(
-                &__RPCNET_twice,
+                &__RPCNET_METHOD_twice,
                 crate::vendored::rpcnet::private::arguments_1::<u8>(),
                 crate::vendored::rpcnet::private::response_marshallers::<
                     <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::Ok,
@@ -153,7 +161,6 @@ const _: () = {
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ShapesClient<crate::vendored::rpcnet::private::Channel> {
         /// Connects to the server at `address`.
         ///
@@ -173,10 +180,6 @@ const _: () = {
             crate::vendored::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl ShapesClient<crate::vendored::rpcnet::private::InProcessChannel> {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -189,10 +192,6 @@ const _: () = {
         }
     }
     #[cfg(feature = "shapes")]
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<C: crate::vendored::rpcnet::private::CallInvoker> ShapesClient<C> {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -221,7 +220,7 @@ const _: () = {
         > {
             let call = crate::vendored::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_area(),
+                __rpcnet_method_area(),
                 crate::vendored::rpcnet::private::Option::None,
                 (shape,),
             );
@@ -240,7 +239,7 @@ const _: () = {
         > {
             let call = crate::vendored::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_area(),
+                __rpcnet_method_area(),
                 crate::vendored::rpcnet::private::Option::None,
                 (shape, scale),
             );
@@ -258,7 +257,7 @@ const _: () = {
         > {
             let call = crate::vendored::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_type(),
+                __rpcnet_method_type(),
                 crate::vendored::rpcnet::private::Option::None,
                 (r#struct,),
             );
@@ -276,7 +275,7 @@ const _: () = {
         > {
             let call = crate::vendored::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_twice(),
+                __rpcnet_method_twice(),
                 crate::vendored::rpcnet::private::Option::None,
                 (n,),
             );
@@ -292,17 +291,7 @@ const _: () = {
                 &'static crate::vendored::rpcnet::private::MethodLayout,
             >,
         ) {
-            (
-                &__RPCNET_SERVICE,
-                crate::vendored::rpcnet::private::Into::into([
-                    #[cfg(unix)]
-                    __rpcnet_area().layout(),
-                    #[cfg(not(unix))]
-                    __rpcnet_area().layout(),
-                    __rpcnet_type().layout(),
-                    __rpcnet_twice().layout(),
-                ]),
-            )
+            (&__RPCNET_SERVICE, __rpcnet_layouts())
         }
     }
     impl<
@@ -324,7 +313,6 @@ const _: () = {
             crate::vendored::rpcnet::private::debug_client(f, "ShapesClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<S: Shapes> ShapesServer<S> {
         /// Creates a service from an implementation of the trait.
         #[must_use]
@@ -351,7 +339,7 @@ const _: () = {
             #[cfg(unix)]
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_area())
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_method_area())
                     .with_http_status(),
                 &service,
                 |service, _context, (shape,)| async move {
@@ -361,7 +349,7 @@ const _: () = {
             #[cfg(not(unix))]
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_area())
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_method_area())
                     .with_http_status(),
                 &service,
                 |service, _context, (shape, scale)| async move {
@@ -370,7 +358,7 @@ const _: () = {
             );
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_type())
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_method_type())
                     .with_http_status(),
                 &service,
                 |service, _context, (r#struct,)| async move {
@@ -381,7 +369,9 @@ const _: () = {
             );
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_twice())
+                crate::vendored::rpcnet::private::HttpStatusProbe(
+                        __rpcnet_method_twice(),
+                    )
                     .with_http_status(),
                 &service,
                 |service, _context, (n,)| async move {
@@ -415,4 +405,8 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<S> crate::vendored::rpcnet::private::Used<ShapesClient, ShapesServer<S>>
+    for __RpcnetPrivate {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };

@@ -17,7 +17,6 @@ where
 /// A client for [`Store`]: each method sends a call to the server.
 ///
 /// Cheap to clone. `C` is the type that sends the calls: by default a `Channel` to one server.
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 pub(crate) struct StoreClient<
     K,
     V = String,
@@ -31,7 +30,6 @@ where
     types: ::rpcnet::private::PhantomData<fn() -> (K, V)>,
 }
 /// A service that runs an implementation of [`Store`]. Add it to a server with `ServerBuilder::service`.
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 pub(crate) struct StoreServer<S, K, V = String, const N: usize = 4>
 where
     K: Ord,
@@ -41,15 +39,8 @@ where
 }
 #[doc(hidden)]
 pub(crate) use ::rpcnet::private::LocalClient as _;
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
 const _: () = {
-    static __RPCNET_get: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_get: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "fetch",
             "kv.v2/fetch",
         )
@@ -57,10 +48,47 @@ const _: () = {
         .response("Result<Option<V>, [u8; N]>");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "kv.v2",
-        &[&__RPCNET_get],
+        &[&__RPCNET_METHOD_get],
         "",
     );
-    fn __rpcnet_get<K, V, const N: usize>() -> ::rpcnet::private::Method<
+    fn __rpcnet_layouts<K, V, const N: usize>() -> ::rpcnet::private::Vec<
+        &'static ::rpcnet::private::MethodLayout,
+    >
+    where
+        K: Ord,
+        K: 'static,
+        V: 'static,
+        K: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
+    {
+        ::rpcnet::private::Into::into([__rpcnet_method_get::<K, V, N>().layout()])
+    }
+    fn __rpcnet_instance<K, V, const N: usize>() -> &'static ::rpcnet::private::Instance
+    where
+        K: Ord,
+        K: 'static,
+        V: 'static,
+        K: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
+    {
+        static __RPCNET_INSTANCES: ::rpcnet::private::Instances = ::rpcnet::private::Instances::new(
+            &__RPCNET_SERVICE,
+        );
+        __RPCNET_INSTANCES
+            .unnamed::<
+                StoreClient<K, V, N>,
+            >(
+                __rpcnet_layouts::<K, V, N>,
+                &[
+                    &::rpcnet::private::type_name::<K>(),
+                    &::rpcnet::private::type_name::<V>(),
+                    &N,
+                ],
+            )
+    }
+    fn __rpcnet_method_get<K, V, const N: usize>() -> ::rpcnet::private::Method<
         (K,),
         Option<V>,
         [u8; N],
@@ -74,14 +102,13 @@ const _: () = {
         [u8; N]: ::rpcnet::private::WireValue,
     {
         ::rpcnet::private::Method::new(
-                &__RPCNET_get,
+                __rpcnet_instance::<K, V, N>().method(&__RPCNET_METHOD_get),
                 ::rpcnet::private::arguments_1::<K>(),
                 ::rpcnet::private::response_marshallers::<Option<V>, [u8; N]>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::Channel>
     where
         K: Ord,
@@ -103,10 +130,6 @@ const _: () = {
             ::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::InProcessChannel>
     where
         K: Ord,
@@ -124,10 +147,6 @@ const _: () = {
             )
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<K, V, const N: usize, C: ::rpcnet::private::CallInvoker> StoreClient<K, V, N, C>
     where
         K: Ord,
@@ -165,7 +184,7 @@ const _: () = {
         > {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_get::<K, V, N>(),
+                __rpcnet_method_get::<K, V, N>(),
                 ::rpcnet::private::Option::None,
                 (key,),
             );
@@ -190,10 +209,7 @@ const _: () = {
             &'static ::rpcnet::private::ServiceDescriptor,
             ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
         ) {
-            (
-                &__RPCNET_SERVICE,
-                ::rpcnet::private::Into::into([__rpcnet_get::<K, V, N>().layout()]),
-            )
+            (__rpcnet_instance::<K, V, N>().service(), __rpcnet_layouts::<K, V, N>())
         }
     }
     impl<K, V, const N: usize, C: ::rpcnet::private::Clone> ::rpcnet::private::Clone
@@ -220,7 +236,6 @@ const _: () = {
             ::rpcnet::private::debug_client(f, "StoreClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<S: Store<K, V, N>, K, V, const N: usize> StoreServer<S, K, V, N>
     where
         K: Ord,
@@ -250,14 +265,16 @@ const _: () = {
         [u8; N]: ::rpcnet::private::WireValue,
     {
         fn descriptor(&self) -> &'static ::rpcnet::private::ServiceDescriptor {
-            &__RPCNET_SERVICE
+            __rpcnet_instance::<K, V, N>().service()
         }
         fn routes(self) -> ::rpcnet::private::Routes {
             let service = self.service;
-            let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
+            let routes = ::rpcnet::private::Routes::new(
+                __rpcnet_instance::<K, V, N>().service(),
+            );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_get::<K, V, N>())
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_get::<K, V, N>())
                     .with_http_status(),
                 &service,
                 |service, _context, (key,)| async move {
@@ -304,4 +321,16 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<
+        S,
+        K,
+        V,
+        const N: usize,
+    > ::rpcnet::private::Used<StoreClient<K, V, N>, StoreServer<S, K, V, N>>
+    for __RpcnetPrivate
+    where
+        K: Ord,
+    {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };

@@ -21,28 +21,19 @@ trait ArgumentNames: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static
 /// Cheap to clone. `C2` is the type that sends the calls: by default a `Channel` to one server.
 ///
 /// Arguments with the names of local variables in the generated code.
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 struct ArgumentNamesClient<C2 = ::rpcnet::private::Channel> {
     stub: ::rpcnet::private::Stub<C2>,
 }
 /// A service that runs an implementation of [`ArgumentNames`]. Add it to a server with `ServerBuilder::service`.
 ///
 /// Arguments with the names of local variables in the generated code.
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 struct ArgumentNamesServer<S2> {
     service: ::rpcnet::private::Arc<S2>,
 }
 #[doc(hidden)]
 use ::rpcnet::private::LocalClient as _;
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
 const _: () = {
-    static __RPCNET_all: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_all: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "all",
             "ArgumentNames/all",
         )
@@ -60,19 +51,25 @@ const _: () = {
                 ("ctx", "u8"),
             ],
         )
-        .response("Result<(), Error>");
+        .response("Result<(), Error>")
+        .in_service(__rpcnet_layouts);
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "ArgumentNames",
-        &[&__RPCNET_all],
+        &[&__RPCNET_METHOD_all],
         "Arguments with the names of local variables in the generated code.",
     );
-    fn __rpcnet_all() -> ::rpcnet::private::Method<
+    fn __rpcnet_layouts() -> ::rpcnet::private::Vec<
+        &'static ::rpcnet::private::MethodLayout,
+    > {
+        ::rpcnet::private::Into::into([__rpcnet_method_all().layout()])
+    }
+    fn __rpcnet_method_all() -> ::rpcnet::private::Method<
         (S, C, Option<Vec<u8>>, String, u8, u8, u8, u8, u8, u8),
         (),
         Error,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_all,
+                &__RPCNET_METHOD_all,
                 ::rpcnet::private::arguments_10::<
                     S,
                     C,
@@ -90,7 +87,6 @@ const _: () = {
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ArgumentNamesClient<::rpcnet::private::Channel> {
         /// Connects to the server at `address`.
         ///
@@ -104,10 +100,6 @@ const _: () = {
             ::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl ArgumentNamesClient<::rpcnet::private::InProcessChannel> {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -117,10 +109,6 @@ const _: () = {
             )
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<C2: ::rpcnet::private::CallInvoker> ArgumentNamesClient<C2> {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -154,7 +142,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<(), ::rpcnet::private::CallError<Error>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_all(),
+                __rpcnet_method_all(),
                 ::rpcnet::private::Option::None,
                 (
                     service,
@@ -178,7 +166,7 @@ const _: () = {
             &'static ::rpcnet::private::ServiceDescriptor,
             ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
         ) {
-            (&__RPCNET_SERVICE, ::rpcnet::private::Into::into([__rpcnet_all().layout()]))
+            (&__RPCNET_SERVICE, __rpcnet_layouts())
         }
     }
     impl<C2: ::rpcnet::private::Clone> ::rpcnet::private::Clone
@@ -198,7 +186,6 @@ const _: () = {
             ::rpcnet::private::debug_client(f, "ArgumentNamesClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<S2: ArgumentNames> ArgumentNamesServer<S2> {
         /// Creates a service from an implementation of the trait.
         #[must_use]
@@ -220,7 +207,8 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_all()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_all())
+                    .with_http_status(),
                 &service,
                 |
                     service,
@@ -279,4 +267,8 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<S2> ::rpcnet::private::Used<ArgumentNamesClient, ArgumentNamesServer<S2>>
+    for __RpcnetPrivate {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };

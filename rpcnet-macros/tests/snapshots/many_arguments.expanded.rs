@@ -25,26 +25,17 @@ trait Many: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static {
 /// A client for [`Many`]: each method sends a call to the server.
 ///
 /// Cheap to clone. `C` is the type that sends the calls: by default a `Channel` to one server.
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 struct ManyClient<C = ::rpcnet::private::Channel> {
     stub: ::rpcnet::private::Stub<C>,
 }
 /// A service that runs an implementation of [`Many`]. Add it to a server with `ServerBuilder::service`.
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 struct ManyServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
 #[doc(hidden)]
 use ::rpcnet::private::LocalClient as _;
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
 const _: () = {
-    static __RPCNET_seventeen: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_seventeen: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "seventeen",
             "Many/seventeen",
         )
@@ -69,19 +60,25 @@ const _: () = {
                 ("c1", "String"),
             ],
         )
-        .response("Result<u8, Error>");
+        .response("Result<u8, Error>")
+        .in_service(__rpcnet_layouts);
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "Many",
-        &[&__RPCNET_seventeen],
+        &[&__RPCNET_METHOD_seventeen],
         "",
     );
-    fn __rpcnet_seventeen() -> ::rpcnet::private::Method<
+    fn __rpcnet_layouts() -> ::rpcnet::private::Vec<
+        &'static ::rpcnet::private::MethodLayout,
+    > {
+        ::rpcnet::private::Into::into([__rpcnet_method_seventeen().layout()])
+    }
+    fn __rpcnet_method_seventeen() -> ::rpcnet::private::Method<
         ((u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8), (String,)),
         u8,
         Error,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_seventeen,
+                &__RPCNET_METHOD_seventeen,
                 ::rpcnet::private::arguments_2::<
                     (u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8, u8),
                     (String,),
@@ -91,7 +88,6 @@ const _: () = {
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl ManyClient<::rpcnet::private::Channel> {
         /// Connects to the server at `address`.
         ///
@@ -105,10 +101,6 @@ const _: () = {
             ::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl ManyClient<::rpcnet::private::InProcessChannel> {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -116,10 +108,6 @@ const _: () = {
             Self::new(::rpcnet::private::in_process(ManyServer::<S>::new(service)))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<C: ::rpcnet::private::CallInvoker> ManyClient<C> {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -160,7 +148,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<u8, ::rpcnet::private::CallError<Error>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_seventeen(),
+                __rpcnet_method_seventeen(),
                 ::rpcnet::private::Option::None,
                 ((a1, a2, a3, a4, a5, a6, a7, a8, b1, b2, b3, b4, b5, b6, b7, b8), (c1,)),
             );
@@ -173,10 +161,7 @@ const _: () = {
             &'static ::rpcnet::private::ServiceDescriptor,
             ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
         ) {
-            (
-                &__RPCNET_SERVICE,
-                ::rpcnet::private::Into::into([__rpcnet_seventeen().layout()]),
-            )
+            (&__RPCNET_SERVICE, __rpcnet_layouts())
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for ManyClient<C> {
@@ -194,7 +179,6 @@ const _: () = {
             ::rpcnet::private::debug_client(f, "ManyClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<S: Many> ManyServer<S> {
         /// Creates a service from an implementation of the trait.
         #[must_use]
@@ -216,7 +200,7 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_seventeen())
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_seventeen())
                     .with_http_status(),
                 &service,
                 |
@@ -275,4 +259,7 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<S> ::rpcnet::private::Used<ManyClient, ManyServer<S>> for __RpcnetPrivate {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };

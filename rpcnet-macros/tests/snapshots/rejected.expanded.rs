@@ -15,46 +15,42 @@ pub trait Rejected: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static 
 /// A client for [`Rejected`]: each method sends a call to the server.
 ///
 /// Cheap to clone. `C` is the type that sends the calls: by default a `Channel` to one server.
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 pub struct RejectedClient<C = ::rpcnet::private::Channel> {
     stub: ::rpcnet::private::Stub<C>,
 }
 /// A service that runs an implementation of [`Rejected`]. Add it to a server with `ServerBuilder::service`.
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 pub struct RejectedServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
 #[doc(hidden)]
 pub use ::rpcnet::private::LocalClient as _;
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
 const _: () = {
-    static __RPCNET_valid: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_valid: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "valid",
             "Rejected/valid",
         )
         .arguments(&[("n", "u8")])
-        .response("Result<u8, Error>");
+        .response("Result<u8, Error>")
+        .in_service(__rpcnet_layouts);
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "Rejected",
-        &[&__RPCNET_valid],
+        &[&__RPCNET_METHOD_valid],
         "",
     );
-    fn __rpcnet_valid() -> ::rpcnet::private::Method<(u8,), u8, Error> {
+    fn __rpcnet_layouts() -> ::rpcnet::private::Vec<
+        &'static ::rpcnet::private::MethodLayout,
+    > {
+        ::rpcnet::private::Into::into([__rpcnet_method_valid().layout()])
+    }
+    fn __rpcnet_method_valid() -> ::rpcnet::private::Method<(u8,), u8, Error> {
         ::rpcnet::private::Method::new(
-                &__RPCNET_valid,
+                &__RPCNET_METHOD_valid,
                 ::rpcnet::private::arguments_1::<u8>(),
                 ::rpcnet::private::response_marshallers::<u8, Error>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl RejectedClient<::rpcnet::private::Channel> {
         /// Connects to the server at `address`.
         ///
@@ -68,10 +64,6 @@ const _: () = {
             ::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl RejectedClient<::rpcnet::private::InProcessChannel> {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -81,10 +73,6 @@ const _: () = {
             Self::new(::rpcnet::private::in_process(RejectedServer::<S>::new(service)))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<C: ::rpcnet::private::CallInvoker> RejectedClient<C> {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -109,7 +97,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<u8, ::rpcnet::private::CallError<Error>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_valid(),
+                __rpcnet_method_valid(),
                 ::rpcnet::private::Option::None,
                 (n,),
             );
@@ -132,10 +120,7 @@ const _: () = {
             &'static ::rpcnet::private::ServiceDescriptor,
             ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
         ) {
-            (
-                &__RPCNET_SERVICE,
-                ::rpcnet::private::Into::into([__rpcnet_valid().layout()]),
-            )
+            (&__RPCNET_SERVICE, __rpcnet_layouts())
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for RejectedClient<C> {
@@ -153,7 +138,6 @@ const _: () = {
             ::rpcnet::private::debug_client(f, "RejectedClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<
         S: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static,
     > RejectedServer<S> {
@@ -204,6 +188,10 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<S> ::rpcnet::private::Used<RejectedClient, RejectedServer<S>>
+    for __RpcnetPrivate {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };
 ::core::compile_error! {
     "unknown argument `nmae` (did you mean `name`?): `#[rpc_trait(…)]` accepts `name = \"…\"`, `crate = path`, `schemars`"

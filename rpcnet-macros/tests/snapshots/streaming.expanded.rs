@@ -33,26 +33,17 @@ pub trait Feed: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static {
 /// A client for [`Feed`]: each method sends a call to the server.
 ///
 /// Cheap to clone. `C` is the type that sends the calls: by default a `Channel` to one server.
-#[allow(dead_code, reason = "generated code: the crate may use only the server")]
 pub struct FeedClient<C = ::rpcnet::private::Channel> {
     stub: ::rpcnet::private::Stub<C>,
 }
 /// A service that runs an implementation of [`Feed`]. Add it to a server with `ServerBuilder::service`.
-#[allow(dead_code, reason = "generated code: the crate may use only the client")]
 pub struct FeedServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
 #[doc(hidden)]
 pub use ::rpcnet::private::LocalClient as _;
-#[allow(
-    deprecated,
-    non_upper_case_globals,
-    clippy::all,
-    clippy::pedantic,
-    reason = "generated code: these lints are for code written by hand"
-)]
 const _: () = {
-    static __RPCNET_watch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+    static __RPCNET_METHOD_watch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "watch",
             "feed.v1/watch",
         )
@@ -61,16 +52,18 @@ const _: () = {
         .timeout(::rpcnet::private::Duration::from_secs(60))
         .arguments(&[("prefix", "String")])
         .response("Result<Streaming<Change>, FeedError>")
-        .docs("Streams all changes from now on.");
-    static __RPCNET_upload: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+        .docs("Streams all changes from now on.")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_upload: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "upload",
             "feed.v1/upload",
         )
         .kind(::rpcnet::private::CallKind::ClientStreaming)
         .arguments(&[("name", "String"), ("parts", "Streaming<Bytes>")])
         .stream_argument(1)
-        .response("Result<Digest, FeedError>");
-    static __RPCNET_chat: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+        .response("Result<Digest, FeedError>")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_chat: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "chat",
             "feed.v1/chat",
         )
@@ -79,16 +72,18 @@ const _: () = {
         .arguments(&[("lines", "Streaming<Line>")])
         .stream_argument(0)
         .response("FeedResult<Streaming<Line>>")
-        .docs("Bidirectional streaming with an alias of `Result`.");
-    static __RPCNET_publish: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+        .docs("Bidirectional streaming with an alias of `Result`.")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_publish: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "publish",
             "feed.v1/publish",
         )
         .idempotency(::rpcnet::private::Idempotency::Keyed)
         .no_cancel()
         .arguments(&[("change", "Change")])
-        .response("Result<(), FeedError>");
-    static __RPCNET_hash: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
+        .response("Result<(), FeedError>")
+        .in_service(__rpcnet_layouts);
+    static __RPCNET_METHOD_hash: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "hash",
             "feed.v1/hash",
         )
@@ -96,45 +91,57 @@ const _: () = {
         .blocking()
         .arguments(&[("data", "Bytes")])
         .response("Result<Digest, FeedError>")
-        .docs("Blocks its thread.");
+        .docs("Blocks its thread.")
+        .in_service(__rpcnet_layouts);
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "feed.v1",
         &[
-            &__RPCNET_watch,
-            &__RPCNET_upload,
-            &__RPCNET_chat,
-            &__RPCNET_publish,
-            &__RPCNET_hash,
+            &__RPCNET_METHOD_watch,
+            &__RPCNET_METHOD_upload,
+            &__RPCNET_METHOD_chat,
+            &__RPCNET_METHOD_publish,
+            &__RPCNET_METHOD_hash,
         ],
         "",
     );
-    fn __rpcnet_watch() -> ::rpcnet::private::Method<
+    fn __rpcnet_layouts() -> ::rpcnet::private::Vec<
+        &'static ::rpcnet::private::MethodLayout,
+    > {
+        ::rpcnet::private::Into::into([
+            __rpcnet_method_watch().layout(),
+            __rpcnet_method_upload().layout(),
+            __rpcnet_method_chat().layout(),
+            __rpcnet_method_publish().layout(),
+            __rpcnet_method_hash().layout(),
+        ])
+    }
+    fn __rpcnet_method_watch() -> ::rpcnet::private::Method<
         (String,),
         Streaming<Change>,
         FeedError,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_watch,
+                &__RPCNET_METHOD_watch,
                 ::rpcnet::private::arguments_1::<String>(),
                 ::rpcnet::private::streaming_response_marshallers::<Change, FeedError>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_upload() -> ::rpcnet::private::Method<
+    fn __rpcnet_method_upload() -> ::rpcnet::private::Method<
         ((String,), ::rpcnet::private::Streaming<Bytes>),
         Digest,
         FeedError,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_upload,
+                &__RPCNET_METHOD_upload,
                 ::rpcnet::private::upload_1::<String, Bytes>(),
                 ::rpcnet::private::response_marshallers::<Digest, FeedError>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_chat() -> ::rpcnet::private::Method<
+    fn __rpcnet_method_chat() -> ::rpcnet::private::Method<
         ((), ::rpcnet::private::Streaming<Line>),
         ::rpcnet::private::Streaming<
             <FeedResult<
@@ -144,7 +151,7 @@ const _: () = {
         <FeedResult<Streaming<Line>> as ::rpcnet::private::StreamingMethodResult>::Err,
     > {
         ::rpcnet::private::Method::new(
-                &__RPCNET_chat,
+                &__RPCNET_METHOD_chat,
                 ::rpcnet::private::upload_0::<Line>(),
                 ::rpcnet::private::streaming_response_marshallers::<
                     <FeedResult<
@@ -158,25 +165,24 @@ const _: () = {
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_publish() -> ::rpcnet::private::Method<(Change,), (), FeedError> {
+    fn __rpcnet_method_publish() -> ::rpcnet::private::Method<(Change,), (), FeedError> {
         ::rpcnet::private::Method::new(
-                &__RPCNET_publish,
+                &__RPCNET_METHOD_publish,
                 ::rpcnet::private::arguments_1::<Change>(),
                 ::rpcnet::private::response_marshallers::<(), FeedError>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    fn __rpcnet_hash() -> ::rpcnet::private::Method<(Bytes,), Digest, FeedError> {
+    fn __rpcnet_method_hash() -> ::rpcnet::private::Method<(Bytes,), Digest, FeedError> {
         ::rpcnet::private::Method::new(
-                &__RPCNET_hash,
+                &__RPCNET_METHOD_hash,
                 ::rpcnet::private::arguments_1::<Bytes>(),
                 ::rpcnet::private::response_marshallers::<Digest, FeedError>(),
             )
             .probe_error()
             .with_error_printer()
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the server")]
     impl FeedClient<::rpcnet::private::Channel> {
         /// Connects to the server at `address`.
         ///
@@ -190,10 +196,6 @@ const _: () = {
             ::rpcnet::private::Result::Ok(Self::new(channel))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may call only over a network"
-    )]
     impl FeedClient<::rpcnet::private::InProcessChannel> {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -201,10 +203,6 @@ const _: () = {
             Self::new(::rpcnet::private::in_process(FeedServer::<S>::new(service)))
         }
     }
-    #[allow(
-        dead_code,
-        reason = "generated code: the crate may use only the server, or only some methods"
-    )]
     impl<C: ::rpcnet::private::CallInvoker> FeedClient<C> {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -232,7 +230,7 @@ const _: () = {
         > {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_watch(),
+                __rpcnet_method_watch(),
                 ::rpcnet::private::Option::None,
                 (prefix,),
             );
@@ -246,7 +244,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<Digest, ::rpcnet::private::CallError<FeedError>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_upload(),
+                __rpcnet_method_upload(),
                 ::rpcnet::private::Option::None,
                 ((name,), parts),
             );
@@ -270,7 +268,7 @@ const _: () = {
         > {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_chat(),
+                __rpcnet_method_chat(),
                 ::rpcnet::private::Option::None,
                 ((), lines),
             );
@@ -283,7 +281,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<(), ::rpcnet::private::CallError<FeedError>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_publish(),
+                __rpcnet_method_publish(),
                 ::rpcnet::private::Option::None,
                 (change,),
             );
@@ -296,7 +294,7 @@ const _: () = {
         ) -> ::rpcnet::private::Result<Digest, ::rpcnet::private::CallError<FeedError>> {
             let call = ::rpcnet::private::Stub::call(
                 &self.stub,
-                __rpcnet_hash(),
+                __rpcnet_method_hash(),
                 ::rpcnet::private::Option::None,
                 (data,),
             );
@@ -309,16 +307,7 @@ const _: () = {
             &'static ::rpcnet::private::ServiceDescriptor,
             ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
         ) {
-            (
-                &__RPCNET_SERVICE,
-                ::rpcnet::private::Into::into([
-                    __rpcnet_watch().layout(),
-                    __rpcnet_upload().layout(),
-                    __rpcnet_chat().layout(),
-                    __rpcnet_publish().layout(),
-                    __rpcnet_hash().layout(),
-                ]),
-            )
+            (&__RPCNET_SERVICE, __rpcnet_layouts())
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for FeedClient<C> {
@@ -336,7 +325,6 @@ const _: () = {
             ::rpcnet::private::debug_client(f, "FeedClient", &self.stub)
         }
     }
-    #[allow(dead_code, reason = "generated code: the crate may use only the client")]
     impl<S: Feed> FeedServer<S> {
         /// Creates a service from an implementation of the trait.
         #[must_use]
@@ -358,7 +346,8 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_watch()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_watch())
+                    .with_http_status(),
                 &service,
                 |service, _context, (prefix,)| async move {
                     <S as Feed>::watch(&*service, prefix).await
@@ -366,7 +355,8 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_upload()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_upload())
+                    .with_http_status(),
                 &service,
                 |service, _context, ((name,), parts)| async move {
                     <S as Feed>::upload(&*service, name, parts).await
@@ -374,7 +364,8 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_chat()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_chat())
+                    .with_http_status(),
                 &service,
                 |service, context, ((), lines)| async move {
                     <FeedResult<
@@ -386,7 +377,7 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_publish())
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_publish())
                     .with_http_status(),
                 &service,
                 |service, _context, (change,)| async move {
@@ -395,7 +386,8 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::blocking(
                 routes,
-                ::rpcnet::private::HttpStatusProbe(__rpcnet_hash()).with_http_status(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_method_hash())
+                    .with_http_status(),
                 &service,
                 |service, context, (data,)| {
                     <S as Feed>::hash(&*service, context, data)
@@ -426,4 +418,7 @@ const _: () = {
             Self::in_process(service)
         }
     }
+    struct __RpcnetPrivate;
+    impl<S> ::rpcnet::private::Used<FeedClient, FeedServer<S>> for __RpcnetPrivate {}
+    let _: __RpcnetPrivate = __RpcnetPrivate;
 };

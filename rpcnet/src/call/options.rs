@@ -16,7 +16,7 @@ use crate::{
         trace_state::{TRACE_STATE, TraceParent},
     },
     codec::{Codecs, plain::route_key},
-    descriptor::Idempotency,
+    descriptor::{Idempotency, TypeArguments},
     schema::MethodSchema,
     transport::Identity,
 };
@@ -77,6 +77,8 @@ struct InternalOptions {
     step: Option<Arc<StepCall>>,
     /// The large `Bytes` of the arguments.
     attachments: Option<Arc<[Attachment]>>,
+    /// Those of a generic service. A server with others must not get the call.
+    type_arguments: Option<&'static TypeArguments>,
 }
 
 impl ExtraOptions {
@@ -114,6 +116,7 @@ impl InternalOptions {
             route_key: self.route_key.or(base.route_key),
             step: self.step.as_ref().or(base.step.as_ref()).cloned(),
             attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
+            type_arguments: self.type_arguments.or(base.type_arguments),
         }
     }
 }
@@ -413,6 +416,21 @@ impl CallOptions {
     #[inline]
     pub fn get_route_key(&self) -> Option<u64> {
         self.extra.as_ref()?.internal.route_key
+    }
+
+    /// Returns the type arguments of a generic service whose name does not depend on them. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn get_type_arguments(&self) -> Option<&'static TypeArguments> {
+        self.extra.as_ref()?.internal.type_arguments
+    }
+
+    /// Also removes those of another call, whose options a layer has copied.
+    #[inline]
+    pub(crate) fn set_type_arguments(&mut self, types: Option<&'static TypeArguments>) {
+        if types != self.get_type_arguments() {
+            self.extra_mut().internal.type_arguments = types;
+        }
     }
 
     /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.

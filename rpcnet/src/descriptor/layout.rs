@@ -3,6 +3,7 @@
 use std::{
     any::TypeId,
     fmt,
+    iter::repeat,
     sync::{Once, OnceLock},
 };
 
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use super::{DescribedType, MethodDescriptor, PrintError};
 use crate::{
     base::MethodId,
-    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed},
+    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed, reflect::Trace},
     wire::MethodVersions,
 };
 
@@ -28,6 +29,8 @@ pub struct MethodLayout {
     pub(crate) descriptor: &'static MethodDescriptor,
     pub(crate) fingerprint: u32,
     warned_of_ignored: Once,
+    /// Only that of the first method of a service is used.
+    pub(super) warned_of_other_service: Once,
     pub(crate) arguments: Layout,
     /// The items of the client's stream, or `()` without one.
     pub(crate) request_item: Layout,
@@ -59,6 +62,7 @@ impl MethodLayout {
             descriptor,
             fingerprint: 0,
             warned_of_ignored: Once::new(),
+            warned_of_other_service: Once::new(),
             arguments,
             request_item,
             ok,
@@ -121,6 +125,19 @@ impl MethodLayout {
         Ok(())
     }
 
+    /// Returns the name and the kind of each field in the messages. An argument counts as a field, and so does a result, with the name of
+    /// the method.
+    pub(super) fn fields(&self) -> Vec<(&'static str, &'static str)> {
+        let arguments = self.arguments.message_type.parts.iter().zip(self.descriptor.argument_names());
+        let others = [&self.request_item, &self.ok, &self.err].into_iter();
+        let others = others.flat_map(|layout| layout.message_type.parts).zip(repeat(self.descriptor.name));
+
+        arguments
+            .chain(others)
+            .flat_map(|(part, name)| Trace::binary(*part).graph.field_kinds(name))
+            .collect()
+    }
+
     /// Returns the layouts of all methods that this process has used.
     pub(crate) fn all() -> Vec<&'static Self> {
         LAYOUTS.lock().clone()
@@ -171,7 +188,7 @@ impl fmt::Debug for MethodLayout {
     }
 }
 
-/// The layouts of a method, as a linked list. A generic trait has one for each set of types that the program uses.
+/// The layouts of a method, as a linked list. Code without the macro can use one descriptor with several types.
 #[derive(Debug)]
 pub(super) struct LayoutCache(OnceLock<&'static (TypeId, MethodLayout, LayoutCache)>);
 

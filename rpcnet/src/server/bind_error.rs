@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::{
+    descriptor::NAME_ADVICE,
     idempotency::store::StoreError,
     transport::{Address, InvalidIdentityPattern},
 };
@@ -97,9 +98,9 @@ pub enum BindError {
 
 fn duplicate_method_hint(first: &str, second: &str) -> String {
     if first == second {
-        "a method with this name is already registered; register the service only once, or rename one of the two services \
-         (`#[rpc_trait(name = \"…\")]`)"
-            .to_owned()
+        format!(
+            "a method with this name is already registered; register the service only once, or {NAME_ADVICE}"
+        )
     } else {
         format!("its name has the same hash as {first}; rename one of them (`#[rpc(rename = \"…\")]`)")
     }

@@ -16,7 +16,7 @@ use super::{
     local::acceptor::not_serving,
     routing::{
         method_limits::LimitPatterns,
-        router::{MethodCallers, Router},
+        router::{MethodCallers, Router, service_of},
     },
     settings::ServerSettings,
     shutdown::{DrainChannel, DrainReport, ShutdownSignal},
@@ -25,6 +25,7 @@ use crate::{
     base::Status,
     call::{AttemptTerms, Context, Request, Response},
     client::channel::Channel,
+    descriptor::ServiceVersion,
     idempotency::KeyedCallMonitor,
     schema::{Schema, ServiceLayout},
     telemetry::errors::ErrorSample,
@@ -75,6 +76,26 @@ impl ServerHandle {
     /// Creates the schema of the server's services. It does not change after the server has started to serve.
     pub fn schema(&self) -> Schema {
         Schema::from_layouts(&self.services.lock())
+    }
+
+    /// Returns the version of each service by its name. For the diagnosis of `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn service_versions(&self) -> BTreeMap<String, ServiceVersion> {
+        let services = self.services.lock();
+        services
+            .iter()
+            .map(|(service, methods)| (service.name.to_owned(), ServiceVersion::new(methods)))
+            .collect()
+    }
+
+    /// Keeps an untyped call to a generic service of this server from reaching a worker with other type arguments. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn add_type_arguments(&self, request: &mut Request) {
+        let services = self.services.lock();
+        let own = services.iter().filter(|(service, _)| service_of(&request.name) == Some(service.name));
+        let types =
+            own.flat_map(|(service, _)| service.methods.first()).find_map(|method| method.type_arguments);
+        request.options.set_type_arguments(types);
     }
 
     /// Returns each method with the clients that may call it, or with `None` if it has no access rule. Empty until the server serves.

@@ -321,7 +321,8 @@ impl<'a> Plan<'a> {
         });
 
         let wait = self.room.wait_limit(now, &self.route(), parallel).filter(|_| prior.is_none());
-        let terms = AttemptTerms { wait, handover: self.handover };
+        let needs_same_types = shared.selection.needs_same_types(request);
+        let terms = AttemptTerms { wait, handover: self.handover, needs_same_types };
         Attempt { prior, terms, ..self.count_attempt(now, endpoint, parallel) }
     }
 

@@ -160,7 +160,7 @@ impl Route<'_> {
         let diverts = || endpoint.health().diverts((now, call.random), call.health_key(), || call.affinity());
 
         let service = match status.service {
-            _ if !worker.may_serve(&call.request.name) => Standing::LacksService,
+            _ if !call.shared.selection.has_service(worker, call.request) => Standing::LacksService,
             _ if endpoint.lacks_method(call.request.method) => Standing::LacksMethod,
             standing if is_routed => standing,
             _ if is_keyed && !call.can_move_keyed_call() => Standing::Healthy,
@@ -244,7 +244,7 @@ impl Route<'_> {
         }
         if self.scope() != PickScope::All
             && let Some(subset) =
-                selection.subset_indexes(now, snapshot, self.call.request.method, is_suitable)
+                selection.subset_indexes(now, snapshot, self.call.request.dispatch_id(), is_suitable)
         {
             return Ok(with_statuses(subset.iter().map(worker_at).collect(), true));
         }

@@ -232,6 +232,32 @@ impl Graph {
             .map(|field| (field.name, self.slots[field.slot].is_omitted))
     }
 
+    /// Returns the name and the kind of each field and variant, including their aliases, and of the whole value as `root_name`.
+    pub(crate) fn field_kinds(&self, root_name: &'static str) -> Vec<(&'static str, &'static str)> {
+        let mut named_slots = vec![(root_name, Self::ROOT)];
+        for member in self.nodes.iter().flat_map(|node| self.members(node)) {
+            let names = member.aliases.into_iter().chain([member.name]);
+            named_slots.extend(names.map(|name| (name, member.slot)));
+        }
+        named_slots.into_iter().filter_map(|(name, slot)| Some((name, self.kind_in_json(slot)?))).collect()
+    }
+
+    /// Returns a kind that stays the same if a number gets more bits, or a value becomes optional.
+    fn kind_in_json(&self, slot: SlotId) -> Option<&'static str> {
+        let node = self.inner_node(slot)?;
+        let node = if node.hint == Hint::Option { self.inner_node(node.children.start)? } else { node };
+
+        match node.hint {
+            Hint::Scalar(Scalar::Unit) | Hint::NoContent => Some("unit"),
+            Hint::Scalar(Scalar::Bool) => Some("bool"),
+            Hint::Scalar(Scalar::Char | Scalar::String) | Hint::Enum(..) => Some("text"),
+            Hint::Scalar(Scalar::Bytes) | Hint::List | Hint::Tuple(..) => Some("list"),
+            Hint::Scalar(_) => Some("number"),
+            Hint::Map | Hint::Struct(..) => Some("object"),
+            _ => None,
+        }
+    }
+
     /// Describes the type. Two types with the same description have the same bytes in bincode, and the same names of fields and
     /// variants. The names of types are left out.
     pub(crate) fn describe(&self) -> String {

@@ -21,6 +21,7 @@ use crate::{
         Status,
     },
     call::MethodName,
+    descriptor::{Fact, TypeArguments},
     schema::{Schema, ServiceLayout, route_keys::warn_about_route_keys},
     server::bind_error::DuplicateMethod,
     telemetry::errors::MethodErrors,
@@ -120,10 +121,17 @@ impl Router {
         self.methods.values().any(|route| !route.name.starts_with("rpcnet/"))
     }
 
-    /// Returns the versions of the typed methods, under their names and aliases.
+    /// Returns the versions of the typed methods, under their names and aliases, and the facts that identify their services.
     pub(crate) fn method_versions(&self) -> MethodVersions {
         let versions = self.methods.iter().filter_map(|(id, route)| Some((*id, route.method?.fingerprint)));
-        MethodVersions::new(versions).with_named(true)
+
+        let mut facts = Vec::new();
+        for (service, _) in self.services.lock().iter() {
+            let types = service.methods.first().and_then(|method| method.type_arguments);
+            facts.push(Fact::served(service.name));
+            facts.extend(types.into_iter().flat_map(TypeArguments::facts));
+        }
+        MethodVersions::new(versions.chain(facts.into_iter().map(Fact::into_version))).with_named(true)
     }
 
     fn add(&mut self, ids: &[MethodId], route: Arc<Route>) -> Result<(), DuplicateMethod> {

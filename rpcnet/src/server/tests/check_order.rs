@@ -225,7 +225,7 @@ async fn invoke(server: ServerHandle, call: Call, faults: Vec<Fault>) -> Result<
     request.streaming = has(OtherVersion);
     request.request_id = if has(NeedlessRequestId) { Some(REQUEST_ID) } else { call.request_id };
 
-    let terms = AttemptTerms { wait: None, handover: call.step.map(|step| Handover { turn: 1, step }) };
+    let terms = call.step.map(|step| AttemptTerms::from(Handover { turn: 1, step })).unwrap_or_default();
     let peer = Peer::Process { pid: None, uid: None };
     let response = match call.sender {
         Sender::RemoteGateway => server.channel_for(peer, sender).unwrap().invoke(request).await,

@@ -1,0 +1,129 @@
+//! Workers that serve different types under the name of one trait.
+
+use rpcnet::{Channel, Executed, Reason};
+
+use super::*;
+use crate::keys;
+
+#[tokio::test(start_paused = true)]
+async fn a_call_reaches_only_the_workers_of_its_type() {
+    let cluster = new_cluster();
+    let users = start_table::<User>(&cluster, "users").await;
+    let products = start_table::<Product>(&cluster, "products").await;
+    let subscribers = start_table::<Subscriber>(&cluster, "subscribers").await;
+
+    for client in clients(&cluster, &[&users, &products, &subscribers]).await {
+        assert_eq!(reached_tables::<Product>(&client).await, ["products"]);
+        assert_eq!(reached_tables::<User>(&client).await, ["users"]);
+        assert_eq!(reached_tables::<Subscriber>(&client).await, ["subscribers"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_first_calls_reach_only_the_workers_of_their_type() {
+    let cluster = new_cluster();
+    let users = start_table::<User>(&cluster, "users").await;
+    let subscribers = start_table::<Subscriber>(&cluster, "subscribers").await;
+
+    for client in clients(&cluster, &[&users, &subscribers]).await {
+        let repo = RepoClient::<User, _>::new(client);
+        let calls = (0..40).map(|id| {
+            let repo = repo.clone();
+            async move { repo.delete(id).await.unwrap() }
+        });
+        assert_eq!(tokio::task::JoinSet::from_iter(calls).join_all().await, ["users"; 40]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_of_another_type_get_no_calls_during_an_outage() {
+    let cluster = new_cluster();
+    let users = start_table::<User>(&cluster, "users").await;
+    let products = start_table::<Product>(&cluster, "products").await;
+    let [with_gossip, with_list] = clients(&cluster, &[&users, &products]).await;
+
+    products.kill();
+    tokio::time::sleep(60 * SECOND).await;
+
+    for client in [&with_gossip, &with_list] {
+        let error = RepoClient::<Product, _>::new(client.clone()).delete(1).await.unwrap_err();
+        assert_eq!(error.executed(), Executed::No, "{error}");
+    }
+
+    let repo = RepoClient::<Product, _>::new(with_gossip);
+    assert_contains(repo.delete(1).await.unwrap_err(), &["no worker serves `Repo<", "Product>`"]);
+
+    // As for any other service, a call waits for the next worker.
+    let (deleted, _products) = tokio::join!(repo.delete(1), start_table::<Product>(&cluster, "products-2"));
+    assert_eq!(deleted.unwrap(), "products-2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn primitive_types_are_different_services_too() {
+    let cluster = new_cluster();
+    let names = start_table::<String>(&cluster, "names").await;
+
+    let error = RepoClient::<u64, _>::new(names.client()).delete(1).await.unwrap_err();
+    assert_eq!(error.executed(), Executed::No, "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_sends_no_call_to_a_server_of_another_type() {
+    let cluster = new_cluster();
+    let users = start_table::<User>(&cluster, "users").await;
+    let channel = Channel::builder(users.rpc_addr()).transport(cluster.network().host(TestNetwork::ip(200)));
+    let channel = channel.connect_lazy();
+
+    let error = RepoClient::<Product, _>::new(channel.clone()).delete(1).await.unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::UnknownMethod), Executed::No));
+    assert_contains(error, &["other type arguments", "Product>"]);
+
+    assert_eq!(RepoClient::<User, _>::new(channel).delete(1).await.unwrap(), "users");
+}
+
+#[tokio::test]
+async fn an_http_port_passes_calls_only_to_workers_of_its_type() {
+    let mut cluster = keys::TestCluster::default();
+    let port = cluster.start("", &[], |app| with_table::<Product>(app, "products")).await;
+    cluster.start("", &[], |app| with_table::<User>(app, "users")).await;
+
+    for id in 0..24 {
+        let key = format!("Idempotency-Key: order-{id}\r\n");
+        assert_contains(http_with(&port, "POST /api/Repo/archive", &key).await, &["200 OK", "products"]);
+        assert_contains(http(&port, &format!("POST /api/Repo/lock\n[{id}]")).await, &["200 OK", "products"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_warns_once_of_a_type_that_only_its_name_distinguishes() {
+    #[derive(Serialize, Deserialize)]
+    struct Author {
+        id: u64,
+        email: String,
+    }
+
+    let cluster = new_cluster();
+    let authors = start_table::<Author>(&cluster, "authors").await;
+    let _products = start_table::<Product>(&cluster, "products").await;
+
+    let warnings = Warnings::capture();
+    reached_tables::<Author>(&authors.client()).await;
+    assert_eq!(warnings.lines_with("name = T::SERVICE"), [""; 0]);
+
+    let _users = start_table::<User>(&cluster, "users").await;
+    reached_tables::<Author>(&authors.client()).await;
+    assert_eq!(warnings.lines_with("name = T::SERVICE").len(), 1, "{}", warnings.text());
+}
+
+#[tokio::test]
+async fn the_error_for_two_types_in_one_server_shows_how_to_name_them() {
+    let server =
+        Server::builder()
+            .service(RepoServer::<_, User>::new(Table("users")))
+            .service(RepoServer::<_, Product>::new(Table("products")));
+
+    assert_contains(
+        server.bind(ANY_PORT).await.unwrap_err(),
+        &["Repo/get", "#[rpc_trait(name = T::SERVICE)]"],
+    );
+}
