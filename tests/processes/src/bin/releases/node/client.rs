@@ -12,7 +12,9 @@ use rpcnet_cluster::{ClusterMembershipBuilder, LoadBalancing, ResilientClient, S
 use tokio::{task::JoinSet, time};
 
 use super::{
-    CALLS, FAILED, NODES, WRONG, read_ledger, respond_until_stopped,
+    CALLS, FAILED, NODES, WRONG,
+    catalog::CatalogClient,
+    read_ledger, respond_until_stopped,
     shop::{Order, OrderError, ShopClient, collect},
 };
 
@@ -32,8 +34,8 @@ static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 pub(super) async fn run(node: ClusterMembershipBuilder, security: &Security, folder: &Path) -> Result<()> {
     let node = node.join().await?;
     let registry = WorkerRegistry::new(&node, LoadBalancing::default());
-    let shop = ShopClient::new(ResilientClient::new(registry.clone()));
-    let callers: JoinSet<()> = (0..CONCURRENT_CALLS).map(|_| call_until_stopped(shop.clone())).collect();
+    let client = ResilientClient::new(registry.clone());
+    let callers: JoinSet<()> = (0..CONCURRENT_CALLS).map(|_| call_until_stopped(client.clone())).collect();
 
     respond_until_stopped(&node, async || check_workers(&registry, security, folder).await).await?;
 
@@ -43,9 +45,9 @@ pub(super) async fn run(node: ClusterMembershipBuilder, security: &Security, fol
     Ok(())
 }
 
-async fn call_until_stopped(shop: ShopClient<ResilientClient>) {
+async fn call_until_stopped(client: ResilientClient) {
     while !IS_STOPPING.load(Relaxed) {
-        call_each_method(&shop).await;
+        call_each_method(&client).await;
         time::sleep(PAUSE).await;
     }
 }
@@ -58,9 +60,10 @@ async fn check_workers(registry: &WorkerRegistry, security: &Security, folder: &
         let remote = WorkerRegistry::remote([worker.addr]).transport(security.tls()).build();
         wait_for_workers(&remote).await?;
 
-        let shop = ShopClient::new(ResilientClient::new(remote).select(&format!("name={}", worker.label))?);
-        call_each_method(&shop).await;
+        let client = ResilientClient::new(remote).select(&format!("name={}", worker.label))?;
+        call_each_method(&client).await;
 
+        let shop = ShopClient::new(client);
         let ledger = read_ledger(folder)?;
         for payment in ledger.iter().rev().step_by(ledger.len() / REPLAYS + 1) {
             record(shop.pay(payment.request_id, order()).await, &(payment.receipt, order()));
@@ -82,7 +85,12 @@ async fn wait_for_workers(registry: &WorkerRegistry) -> Result<()> {
     Ok(())
 }
 
-async fn call_each_method(shop: &ShopClient<ResilientClient>) {
+async fn call_each_method(client: &ResilientClient) {
+    let catalog = CatalogClient::<Order, _>::new(client.clone());
+    record(catalog.put(order()).await, &order());
+    record(catalog.delete(Uuid::new_v4(), 7).await, &7);
+
+    let shop = ShopClient::new(client.clone());
     record(shop.total(order()).await, &70_305);
     record(shop.pay(Uuid::new_v4(), order()).await.map(|(_, order)| order), &order());
 

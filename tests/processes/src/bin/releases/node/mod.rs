@@ -2,6 +2,7 @@
 //!
 //! This module is also compiled with each release. It can use only the API of the oldest one, and not `rpcnet_tests`.
 
+mod catalog;
 mod client;
 mod shop;
 
@@ -21,7 +22,10 @@ use rpcnet_cluster::{ClusterMembership, ClusterMembershipBuilder, Security, Work
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 pub(crate) use self::shop::read_ledger;
-use self::shop::{ShopServer, ShopService};
+use self::{
+    catalog::CatalogServer,
+    shop::{Order, ShopServer, ShopService},
+};
 
 pub(crate) const NODE_ARG: &str = "--node";
 pub(crate) const NODES: [&str; 5] = ["worker-1", "worker-2", "worker-3", "client-1", "client-2"];
@@ -73,6 +77,7 @@ async fn run_worker(node: ClusterMembershipBuilder, security: &Security, folder:
     });
     let mut server = Server::builder()
         .service(ShopServer::new(ShopService::open(folder)?))
+        .service(CatalogServer::<_, Order>::new(()))
         .store(store)
         .layer(count_json)
         .transport(security.tls())
