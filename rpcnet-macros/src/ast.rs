@@ -288,9 +288,9 @@ pub(crate) fn cfg_attrs(attrs: &[Attribute]) -> impl Iterator<Item = &Attribute>
     attrs.iter().filter(|attr| is_or_contains_any(attr, &["cfg"]))
 }
 
-/// The attributes that generated items get too: `cfg`, `doc`, `deprecated` and `allow`, also inside of `#[cfg_attr(…)]`.
+/// The attributes that generated items get too: `cfg`, `doc` and `deprecated`, also inside of `#[cfg_attr(…)]`.
 pub(crate) fn forwarded_attrs(attrs: &[Attribute]) -> impl Iterator<Item = &Attribute> {
-    attrs.iter().filter(|attr| is_or_contains_any(attr, &["cfg", "doc", "deprecated", "allow"]))
+    attrs.iter().filter(|attr| is_or_contains_any(attr, &["cfg", "doc", "deprecated"]))
 }
 
 fn is_or_contains_any(attr: &Attribute, names: &[&str]) -> bool {

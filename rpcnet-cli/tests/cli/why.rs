@@ -63,7 +63,7 @@ fn finds_two_services_with_one_name() {
     ];
     cluster.wait_for(&["why", "Cache"], &types).expect(1, &[]);
     cluster
-        .wait_for(&["why", "Orders/double", "--json"], &["same_name", "no method in common"])
+        .wait_for(&["why", "Orders/double", "--json"], &["same_name", "differs in each method"])
         .expect(1, &["shop-2"]);
 }
 

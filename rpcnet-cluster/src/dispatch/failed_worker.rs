@@ -85,15 +85,13 @@ fn has_better_worker(call: &Call<'_>, addr: SocketAddr) -> impl Fn() -> bool + S
 /// Returns a condition for a worker and the list that contains it.
 fn is_successor(call: &Call<'_>) -> impl Fn(&Worker, &[Worker]) -> bool + use<> {
     let (method, selector) = (call.request.name.clone(), call.shared.selection.selector().cloned());
-    let types = call.request.options.get_type_arguments();
+    let generic = GenericService::of(call.request);
 
     move |worker, workers| {
         let selector = selector.as_ref();
-        let generic = types.map(|types| GenericService { method_name: &method, types, selector });
-
         !worker.is_draining()
             && worker.may_serve(&method)
             && selector.is_none_or(|selector| selector.matches(&worker.tags))
-            && generic.is_none_or(|service| service.accepts(worker, workers))
+            && generic.as_ref().is_none_or(|service| service.accepts(worker, workers, selector))
     }
 }

@@ -1,38 +1,76 @@
 //! Selects among the workers of a generic service, such as those of `Repo<User>` and those of `Repo<Product>`.
+//!
+//! Similar types can be the client's own after a renaming. Such a worker can therefore have the record of a request id, and it gets new
+//! calls when no worker with the client's types remains.
 
-use rpcnet::workspace::{TypeArguments, TypeMatch};
+use rpcnet::{
+    MethodId, MethodName, Request,
+    workspace::{TypeArguments, TypeMatch},
+};
 
-use crate::registry::{Selector, Worker};
+use crate::{
+    base::Instance,
+    registry::{Selector, Worker},
+};
 
-/// The service that a call needs.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct GenericService<'a> {
-    pub(super) method_name: &'a str,
-    pub(super) types: &'a TypeArguments,
-    pub(super) selector: Option<&'a Selector>,
+/// The method that a call needs.
+#[derive(Debug)]
+pub(crate) struct GenericService {
+    name: MethodName,
+    method: MethodId,
+    types: &'static TypeArguments,
 }
 
-impl GenericService<'_> {
-    /// Returns whether `worker` may get the call. Similar types can be the same ones after a renaming, so such a worker takes over
-    /// when no worker with the client's types remains.
-    pub(super) fn accepts(&self, worker: &Worker, workers: &[Worker]) -> bool {
-        match worker.endpoint().compare_types(self.types) {
+impl GenericService {
+    /// Returns `None` if the name alone identifies the service.
+    #[inline]
+    pub(crate) fn of(request: &Request) -> Option<Self> {
+        let types = request.options.get_type_arguments()?;
+        Some(Self { name: request.name.clone(), method: request.method, types })
+    }
+
+    /// A worker counts as the same until it is connected.
+    pub(crate) fn compare(&self, worker: &Worker) -> TypeMatch {
+        worker.endpoint().server_types().map_or(TypeMatch::Same, |announced| announced.compare(self.types))
+    }
+
+    /// Returns whether `worker` may get a new call.
+    pub(crate) fn accepts(&self, worker: &Worker, workers: &[Worker], selector: Option<&Selector>) -> bool {
+        match self.compare(worker) {
             TypeMatch::Same => true,
             TypeMatch::Similar => {
                 self.types.warn_of_similar();
-                !self.has_own_worker(workers)
+                !self.has_own_worker_besides(worker.instance(), workers, selector)
             }
             TypeMatch::Other => false,
         }
     }
 
-    /// Returns whether a worker has the client's types, or can have them because it is not connected yet.
-    pub(super) fn has_own_worker(&self, workers: &[Worker]) -> bool {
+    /// Returns whether another worker has the method with the client's types, or can have it.
+    pub(crate) fn has_own_worker_besides(
+        &self,
+        instance: Instance,
+        workers: &[Worker],
+        selector: Option<&Selector>,
+    ) -> bool {
         workers.iter().any(|worker| {
-            !worker.is_draining()
-                && worker.may_serve(self.method_name)
-                && self.selector.is_none_or(|selector| selector.matches(&worker.tags))
-                && worker.endpoint().compare_types(self.types) == TypeMatch::Same
+            worker.instance() != instance
+                && worker.may_serve(&self.name)
+                && self.may_have_types(worker)
+                && !worker.is_draining()
+                && !worker.endpoint().lacks_method(self.method)
+                && selector.is_none_or(|selector| selector.matches(&worker.tags))
         })
+    }
+
+    fn may_have_types(&self, worker: &Worker) -> bool {
+        match worker.endpoint().server_types() {
+            Some(announced) => announced.is_same(self.types),
+            // Gossip removes a failed member, but a list can keep the address of a stopped worker for good.
+            None if worker.instance().generation == Instance::UNKNOWN_GENERATION => {
+                worker.endpoint().last_connect_error().is_none()
+            }
+            None => true,
+        }
     }
 }

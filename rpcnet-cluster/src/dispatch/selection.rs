@@ -12,7 +12,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use rpcnet::{MethodId, Request};
+use rpcnet::{MethodId, Request, workspace::TypeMatch};
 use siphasher::sip::SipHasher13;
 use uuid::Uuid;
 
@@ -125,32 +125,29 @@ impl WorkerSelection {
         self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
     }
 
-    /// Returns whether the worker matches the selector, and may have the method. It can be draining.
+    /// Returns whether the worker matches the selector, and may have the method. It can be draining, or have only similar types.
     pub(crate) fn serves(&self, worker: &Worker, request: &Request) -> bool {
         self.selects(worker)
-            && self.has_service(worker, request)
+            && worker.may_serve(&request.name)
             && !worker.endpoint().lacks_method(request.method)
+            && GenericService::of(request).is_none_or(|service| service.compare(worker) != TypeMatch::Other)
     }
 
-    /// Returns whether the worker may have the service of the call, with its type arguments.
+    /// Returns whether the worker may have the service of a new call, with its type arguments.
     #[inline]
     pub(crate) fn has_service(&self, worker: &Worker, request: &Request) -> bool {
-        let has_types =
-            |service: GenericService<'_>| service.accepts(worker, &self.registry.snapshot().workers);
-        worker.may_serve(&request.name) && self.generic_service(request).is_none_or(has_types)
+        let has_types = |service: GenericService| {
+            service.accepts(worker, &self.registry.snapshot().workers, self.selector())
+        };
+        worker.may_serve(&request.name) && GenericService::of(request).is_none_or(has_types)
     }
 
-    /// Returns whether the call must avoid a worker that turns out to have only similar type arguments.
+    /// Returns whether a new call must leave `target` if that turns out to have only similar type arguments.
     #[inline]
-    pub(crate) fn needs_same_types(&self, request: &Request) -> bool {
-        self.generic_service(request)
-            .is_some_and(|service| service.has_own_worker(&self.registry.snapshot().workers))
-    }
-
-    #[inline]
-    fn generic_service<'a>(&'a self, request: &'a Request) -> Option<GenericService<'a>> {
-        let types = request.options.get_type_arguments()?;
-        Some(GenericService { method_name: &request.name, types, selector: self.selector() })
+    pub(crate) fn needs_same_types(&self, target: Instance, request: &Request) -> bool {
+        GenericService::of(request).is_some_and(|service| {
+            service.has_own_worker_besides(target, &self.registry.snapshot().workers, self.selector())
+        })
     }
 
     /// Returns the store that all workers of a method share for as long as this snapshot is valid.

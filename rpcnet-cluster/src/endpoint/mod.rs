@@ -22,6 +22,7 @@ mod reachability;
 mod starting;
 
 use std::{
+    borrow::Cow,
     fmt,
     net::SocketAddr,
     sync::{
@@ -36,8 +37,8 @@ use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, Status,
     transport::Transport,
     workspace::{
-        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, ServerTypes, TypeArguments,
-        TypeMatch, task, text::Printable, watch,
+        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, ServerTypes, task, text::Printable,
+        watch,
     },
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -360,18 +361,15 @@ impl Endpoint {
         *self.first_store.get().or_else(|| store().map(|store| self.first_store.get_or_init(|| store)))?
     }
 
-    /// Compares the type arguments of a call with those of the worker. They count as the same until it is connected.
-    pub(crate) fn compare_types(&self, types: &TypeArguments) -> TypeMatch {
-        if let Some(known) = self.first_types.get() {
-            return known.compare(types);
-        }
-        let Some(announced) = self.channel.server_types() else { return TypeMatch::Same };
-
+    /// Returns what the worker has announced about its generic services, or `None` if it needs a connection for that.
+    pub(crate) fn server_types(&self) -> Option<Cow<'_, ServerTypes>> {
         // A restarted member gets a new endpoint. An address in a list can lead to another program after a restart.
         if self.instance.generation == Instance::UNKNOWN_GENERATION {
-            return announced.compare(types);
+            return self.channel.server_types().map(Cow::Owned);
         }
-        self.first_types.get_or_init(|| announced).compare(types)
+
+        let announced = || self.channel.server_types().map(|types| self.first_types.get_or_init(|| types));
+        self.first_types.get().or_else(announced).map(Cow::Borrowed)
     }
 
     /// Returns the last failure of the worker.

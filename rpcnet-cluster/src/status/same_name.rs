@@ -34,7 +34,7 @@ fn difference(first: &ServiceVersion, other: &ServiceVersion) -> Option<String> 
             Some(format!("serves `{other}` under the same name as `{first}`"))
         }
         _ if first.differs_entirely(other) => {
-            Some("has no method in common with the service of the same name".to_owned())
+            Some("differs in each method from the service of the same name".to_owned())
         }
         _ => None,
     }

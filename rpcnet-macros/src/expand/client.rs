@@ -17,7 +17,7 @@ impl Expansion<'_> {
         let (private, invoker, client) = (&self.private, &self.invoker_param, &self.client);
         let generics = self.generics_with_last(parse_quote!(#invoker = #private::Channel));
         let where_clause = &generics.where_clause;
-        let (vis, attrs) = (&self.service.item.vis, self.forwarded_attrs());
+        let (vis, attrs, lints) = (&self.service.item.vis, self.forwarded_attrs(), self.lints_of_trait());
         let summary =
             format!(" A client for [`{}`]: each method sends a call to the server.", self.service.item.ident);
         let details = format!(
@@ -30,6 +30,7 @@ impl Expansion<'_> {
             #[doc = #details]
             #blank_line
             #(#attrs)*
+            #lints
             #vis struct #client #generics #where_clause {
                 stub: #private::Stub<#invoker>,
                 #phantom

@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
-use syn::{GenericParam, spanned::Spanned};
+use syn::spanned::Spanned;
 
 use super::Expansion;
 use crate::{ast::Method, names};
@@ -41,22 +41,20 @@ impl Expansion<'_> {
         }
     }
 
-    /// The call of the method of `Instances`.
+    /// The call of `Instances::get`.
     fn find_instance(&self) -> TokenStream {
         let (private, client, params) = (&self.private, &self.client, self.generic_arguments());
-        let types = quote!(#client<#(#params),*>);
+        let name = match &self.service.options.instance_name {
+            Some(name) => quote_spanned!(name.span()=> const { #private::checked_service_name(#name) }),
+            None => quote!(__RPCNET_SERVICE.name),
+        };
+
         let layouts = self.layouts_function();
-
-        if let Some(name) = &self.service.options.instance_name {
-            let checked = quote_spanned!(name.span()=> const { #private::checked_service_name(#name) });
-            return quote!(named::<#types>(#layouts, #checked));
+        let types = self.generics.type_params().map(|param| &param.ident);
+        let constants = self.generics.const_params().map(|param| &param.ident);
+        quote! {
+            get::<#client<#(#params),*>>(#name, #layouts, &[#(#private::type_name::<#types>()),*], &[#(&#constants),*])
         }
-
-        let names = self.generics.params.iter().zip(&params).map(|(param, ident)| match param {
-            GenericParam::Const(_) => quote!(&#ident),
-            _ => quote!(&#private::type_name::<#ident>()),
-        });
-        quote!(unnamed::<#types>(#layouts, &[#(#names),*]))
     }
 
     /// The function that returns the layouts of all methods.

@@ -1,7 +1,9 @@
-//! Keeps the generated code free of warnings. It has no `#[allow]` of its own, which would be an error under a `#![forbid]`.
+//! Keeps the generated code free of warnings. An `#[allow]` that the user has not asked for would be an error under a `#![forbid]`.
 //!
 //! The compiler reports nothing at the tokens that `names::generated` has marked, so the remaining lints are those at the user's types.
 //! They get the exceptions that the user has written.
+
+use std::collections::BTreeSet;
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -10,10 +12,15 @@ use syn::{Attribute, Meta, Token, parse::Parser, parse_quote, punctuated::Punctu
 use super::Expansion;
 
 impl Expansion<'_> {
-    /// The lint attributes for the implementations of the client and the server.
-    pub(super) fn allowed_lints(&self) -> TokenStream {
-        let of_methods = self.service.methods().flat_map(|method| &method.attrs);
-        allow_attrs(self.service.item.attrs.iter().chain(of_methods))
+    /// The lint attributes for the types of the client and the server.
+    pub(super) fn lints_of_trait(&self) -> TokenStream {
+        unique_attrs(allowed_by(&self.service.item.attrs))
+    }
+
+    /// The lint attributes for their implementations.
+    pub(super) fn lints_of_methods(&self) -> TokenStream {
+        let of_methods = self.service.methods().flat_map(|method| allowed_by(&method.attrs));
+        unique_attrs(allowed_by(&self.service.item.attrs).into_iter().chain(of_methods))
     }
 
     /// Makes the client and the server count as used. Otherwise the methods of the trait would be dead code in a crate that has only
@@ -34,15 +41,22 @@ impl Expansion<'_> {
     }
 }
 
-/// Returns an `#[allow]` for each lint that `attrs` allow or expect. A generated item need not meet the expectation.
-fn allow_attrs<'a>(attrs: impl IntoIterator<Item = &'a Attribute>) -> TokenStream {
-    let mut allowed: Vec<TokenStream> = Vec::new();
-    for allow in attrs.into_iter().flat_map(|attr| allow_metas(&attr.meta)) {
-        if allowed.iter().all(|other| other.to_string() != allow.to_string()) {
-            allowed.push(allow);
-        }
-    }
-    quote!(#(#[#allowed])*)
+/// Returns an `allow` for each lint that the attributes of an item allow or expect. A generated item need not meet the expectation.
+fn allowed_by(attrs: &[Attribute]) -> Vec<TokenStream> {
+    let allowed = attrs.iter().flat_map(|attr| allow_metas(&attr.meta));
+
+    // The lint of a method that only some builds have can be unknown in the others.
+    let cfgs = attrs.iter().filter(|attr| attr.path().is_ident("cfg"));
+    let conditions = Vec::from_iter(cfgs.filter_map(|attr| Some(&attr.meta.require_list().ok()?.tokens)));
+    let add_conditions =
+        |allow| conditions.iter().fold(allow, |allow, condition| quote!(cfg_attr(all(#condition), #allow)));
+    allowed.map(add_conditions).collect()
+}
+
+fn unique_attrs(metas: impl IntoIterator<Item = TokenStream>) -> TokenStream {
+    let mut seen = BTreeSet::new();
+    let metas = metas.into_iter().filter(|meta| seen.insert(meta.to_string()));
+    quote!(#(#[#metas])*)
 }
 
 fn allow_metas(meta: &Meta) -> Vec<TokenStream> {

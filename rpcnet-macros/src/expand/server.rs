@@ -12,7 +12,7 @@ impl Expansion<'_> {
         let (private, service_param, server) = (&self.private, &self.service_param, &self.server);
         let generics = self.generics_with_first(parse_quote!(#service_param));
         let where_clause = &generics.where_clause;
-        let (vis, attrs) = (&self.service.item.vis, self.forwarded_attrs());
+        let (vis, attrs, lints) = (&self.service.item.vis, self.forwarded_attrs(), self.lints_of_trait());
         let summary = format!(
             " A service that runs an implementation of [`{}`]. Add it to a server with `ServerBuilder::service`.",
             self.service.item.ident
@@ -22,6 +22,7 @@ impl Expansion<'_> {
             #[doc = #summary]
             #blank_line
             #(#attrs)*
+            #lints
             #vis struct #server #generics #where_clause {
                 service: #private::Arc<#service_param>,
                 #phantom

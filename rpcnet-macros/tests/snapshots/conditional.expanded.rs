@@ -45,7 +45,7 @@ struct ShapesServer<S> {
 #[doc(hidden)]
 use crate::vendored::rpcnet::private::LocalClient as _;
 #[cfg(feature = "shapes")]
-#[allow(deprecated)]
+#[cfg_attr(all(not(unix)), allow(deprecated))]
 const _: () = {
     #[cfg(unix)]
     static __RPCNET_METHOD_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(

@@ -77,15 +77,16 @@ const _: () = {
             &__RPCNET_SERVICE,
         );
         __RPCNET_INSTANCES
-            .unnamed::<
+            .get::<
                 StoreClient<K, V, N>,
             >(
+                __RPCNET_SERVICE.name,
                 __rpcnet_layouts::<K, V, N>,
                 &[
-                    &::rpcnet::private::type_name::<K>(),
-                    &::rpcnet::private::type_name::<V>(),
-                    &N,
+                    ::rpcnet::private::type_name::<K>(),
+                    ::rpcnet::private::type_name::<V>(),
                 ],
+                &[&N],
             )
     }
     fn __rpcnet_method_get<K, V, const N: usize>() -> ::rpcnet::private::Method<

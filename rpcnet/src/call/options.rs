@@ -425,7 +425,7 @@ impl CallOptions {
         self.extra.as_ref()?.internal.type_arguments
     }
 
-    /// Also removes those of another call, whose options a layer has copied.
+    /// Replaces the type arguments. Options that a layer has copied from another call can have some.
     #[inline]
     pub(crate) fn set_type_arguments(&mut self, types: Option<&'static TypeArguments>) {
         if types != self.get_type_arguments() {

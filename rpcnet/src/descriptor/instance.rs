@@ -31,21 +31,20 @@ impl Instances {
         Self { declared, first: OnceLock::new() }
     }
 
-    /// Returns an instance that shares the name of the trait with all others. `T` is a type with the same arguments.
-    pub fn unnamed<T: 'static>(
+    /// Returns the instance with these arguments. `T` is a type that has the same ones.
+    pub fn get<T: 'static>(
         &self,
+        name: &'static str,
         methods: ServiceMethods,
-        arguments: &[&dyn Display],
+        types: &[&'static str],
+        constants: &[&dyn Display],
     ) -> &'static Instance {
-        self.find(TypeId::of::<T>(), &|types| {
-            let arguments = TypeArguments::new(self.declared.name, arguments, methods);
-            Instance::new(types, self.declared, self.declared.name, methods, Some(leak(arguments)))
+        self.find(TypeId::of::<T>(), &|id| {
+            // One type can keep the name of the trait, which other programs then still use for all types.
+            let shares_name = name == self.declared.name;
+            let arguments = shares_name.then(|| leak(TypeArguments::new(name, types, constants, methods)));
+            Instance::new(id, self.declared, name, methods, arguments)
         })
-    }
-
-    /// Returns an instance whose name identifies it.
-    pub fn named<T: 'static>(&self, methods: ServiceMethods, name: &'static str) -> &'static Instance {
-        self.find(TypeId::of::<T>(), &|types| Instance::new(types, self.declared, name, methods, None))
     }
 
     fn find(&self, types: TypeId, create: &dyn Fn(TypeId) -> Instance) -> &'static Instance {

@@ -3,16 +3,15 @@
 use std::{
     any::TypeId,
     fmt,
-    iter::repeat,
     sync::{Once, OnceLock},
 };
 
 use parking_lot::Mutex;
 
-use super::{DescribedType, MethodDescriptor, PrintError};
+use super::{DescribedType, MethodDescriptor, PrintError, same_name::ServiceCheck};
 use crate::{
     base::MethodId,
-    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed, reflect::Trace},
+    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed, reflect::Traceable},
     wire::MethodVersions,
 };
 
@@ -29,8 +28,8 @@ pub struct MethodLayout {
     pub(crate) descriptor: &'static MethodDescriptor,
     pub(crate) fingerprint: u32,
     warned_of_ignored: Once,
-    /// Only that of the first method of a service is used.
-    pub(super) warned_of_other_service: Once,
+    /// Created by the first call to a server that lacks this version.
+    pub(super) service: OnceLock<ServiceCheck>,
     pub(crate) arguments: Layout,
     /// The items of the client's stream, or `()` without one.
     pub(crate) request_item: Layout,
@@ -62,7 +61,7 @@ impl MethodLayout {
             descriptor,
             fingerprint: 0,
             warned_of_ignored: Once::new(),
-            warned_of_other_service: Once::new(),
+            service: OnceLock::new(),
             arguments,
             request_item,
             ok,
@@ -125,17 +124,11 @@ impl MethodLayout {
         Ok(())
     }
 
-    /// Returns the name and the kind of each field in the messages. An argument counts as a field, and so does a result, with the name of
-    /// the method.
-    pub(super) fn fields(&self) -> Vec<(&'static str, &'static str)> {
-        let arguments = self.arguments.message_type.parts.iter().zip(self.descriptor.argument_names());
-        let others = [&self.request_item, &self.ok, &self.err].into_iter();
-        let others = others.flat_map(|layout| layout.message_type.parts).zip(repeat(self.descriptor.name));
-
-        arguments
-            .chain(others)
-            .flat_map(|(part, name)| Trace::binary(*part).graph.field_kinds(name))
-            .collect()
+    /// Returns the types of the arguments, the items, the result and the error.
+    pub(super) fn sent_types(&self) -> impl Iterator<Item = &Traceable> {
+        [&self.arguments, &self.request_item, &self.ok, &self.err]
+            .into_iter()
+            .flat_map(|layout| layout.message_type.parts)
     }
 
     /// Returns the layouts of all methods that this process has used.

@@ -1,6 +1,6 @@
 //! Notices two traits with one name, by methods that differ entirely.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Once};
 
 use serde::{Deserialize, Serialize};
 
@@ -36,32 +36,45 @@ impl ServiceVersion {
     }
 }
 
+/// The data with which a client compares its service with that of a server.
+#[derive(Debug)]
+pub(super) struct ServiceCheck {
+    is_served: Fact,
+    methods: Vec<&'static MethodLayout>,
+    warned: Once,
+}
+
 impl MethodLayout {
     /// Warns once if the server has a service with the name of this one, but none of its methods in the client's version.
     #[cold]
     pub(crate) fn warn_of_other_service(&self, server: &MethodVersions) {
-        let descriptor = self.descriptor;
-        let (Some(methods), Some((service, _))) =
-            (descriptor.service_methods, descriptor.path.split_once('/'))
-        else {
-            return;
-        };
-        if !Fact::served(service).is_in(server) {
-            return;
-        }
+        let Some((service, _)) = self.descriptor.path.split_once('/') else { return };
+        let Some(check) = self.service_check(service) else { return };
 
-        let methods = methods();
         let is_common = |method: &&Self| server.contains(method.descriptor.id, method.fingerprint);
-        if methods.len() < COMPARED_METHODS_MIN || methods.iter().any(is_common) {
+        if check.methods.len() < COMPARED_METHODS_MIN
+            || !check.is_served.is_in(server)
+            || check.methods.iter().any(is_common)
+        {
             return;
         }
 
-        methods[0].warned_of_other_service.call_once(|| {
+        // All methods share the warning of the first one.
+        let Some(first) = check.methods[0].service_check(service) else { return };
+        first.warned.call_once(|| {
             tracing::warn!(
                 service,
                 "a server has a service with this name, but each method differs from that of the client; unless it is another \
                  version of the same service, {NAME_ADVICE}"
             );
         });
+    }
+
+    /// Returns `None` for a method that the macro has not generated.
+    fn service_check(&self, service: &str) -> Option<&ServiceCheck> {
+        let methods = self.descriptor.service_methods?;
+        let create =
+            || ServiceCheck { is_served: Fact::served(service), methods: methods(), warned: Once::new() };
+        Some(self.service.get_or_init(create))
     }
 }

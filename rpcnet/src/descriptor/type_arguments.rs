@@ -9,9 +9,10 @@ use std::{
     sync::{Once, OnceLock},
 };
 
-use super::{MethodLayout, ServiceMethods};
+use super::ServiceMethods;
 use crate::{
     base::{Executed, MethodId, Reason, Status},
+    codec::reflect::{Graph, Trace, Traceable},
     wire::MethodVersions,
 };
 
@@ -25,7 +26,9 @@ const FIELDS_MAX: usize = 128;
 /// The type arguments of a service whose name does not depend on them.
 pub struct TypeArguments {
     service: &'static str,
-    /// The full names, separated by commas.
+    /// The full names of the types.
+    types: Vec<&'static str>,
+    /// The types and the constants, separated by commas.
     names: String,
     methods: ServiceMethods,
     /// The facts that each call needs.
@@ -55,6 +58,11 @@ impl ServerTypes {
     pub fn compare(&self, types: &TypeArguments) -> TypeMatch {
         types.compare(&self.0)
     }
+
+    /// Returns whether they are [`TypeMatch::Same`]. Compares no fields.
+    pub fn is_same(&self, types: &TypeArguments) -> bool {
+        types.is_same(&self.0)
+    }
 }
 
 /// A statement about a service, as a hash. The hello lists it among the versions of methods, where earlier releases ignore it.
@@ -81,16 +89,24 @@ impl Fact {
     }
 }
 
-/// The cause of the error for a call that a server with other type arguments has not got.
+/// Marks the error of a call that was not sent, because the server has other type arguments.
 #[derive(Debug, thiserror::Error)]
 #[error("the service has other type arguments")]
 pub(crate) struct OtherTypes;
 
 impl TypeArguments {
-    pub(super) fn new(service: &'static str, arguments: &[&dyn Display], methods: ServiceMethods) -> Self {
-        let names = Vec::from_iter(arguments.iter().map(ToString::to_string)).join(", ");
+    pub(super) fn new(
+        service: &'static str,
+        types: &[&'static str],
+        constants: &[&dyn Display],
+        methods: ServiceMethods,
+    ) -> Self {
+        let names = types.iter().map(ToString::to_string).chain(constants.iter().map(ToString::to_string));
+        let names = Vec::from_iter(names).join(", ");
+
         Self {
             service,
+            types: types.to_vec(),
             methods,
             is_generic: Fact::new(service, "generic"),
             has_names: Fact::new(service, format_args!("types {names}")),
@@ -113,7 +129,7 @@ impl TypeArguments {
 
     /// Compares these types with those that a server has announced.
     pub(crate) fn compare(&self, server: &MethodVersions) -> TypeMatch {
-        if self.has_names.is_in(server) || !self.is_generic.is_in(server) {
+        if self.is_same(server) {
             return TypeMatch::Same;
         }
 
@@ -151,14 +167,20 @@ impl TypeArguments {
         });
     }
 
+    fn is_same(&self, server: &MethodVersions) -> bool {
+        self.has_names.is_in(server) || !self.is_generic.is_in(server)
+    }
+
     fn has_field_count(&self, count: usize) -> Fact {
         Fact::new(self.service, format_args!("fields {count}"))
     }
 
-    /// Without fields, all types are similar.
+    /// Returns the fields of the sent types that contain a type argument. Without fields, all types are similar.
     fn fields(&self) -> &BTreeSet<Fact> {
         self.fields.get_or_init(|| {
-            let fields = (self.methods)().into_iter().flat_map(MethodLayout::fields);
+            let methods = (self.methods)();
+            let fields =
+                methods.iter().flat_map(|method| method.sent_types()).flat_map(|sent| self.fields_in(sent));
             let fields =
                 fields.map(|(name, kind)| Fact::new(self.service, format_args!("field {name} {kind}")));
 
@@ -166,6 +188,32 @@ impl TypeArguments {
             if fields.len() <= FIELDS_MAX { fields } else { BTreeSet::new() }
         })
     }
+
+    /// Returns the name and the kind of each field. The argument itself counts as a field without a name, so that a text and a number
+    /// differ too.
+    fn fields_in(&self, sent: &Traceable) -> Vec<(&'static str, &'static str)> {
+        let name = (sent.name)();
+        if !self.types.iter().any(|argument| contains_type(name, argument)) {
+            return Vec::new();
+        }
+
+        let graph = Trace::binary(*sent).graph;
+        let mut fields = graph.field_kinds();
+
+        let in_option = name.split_once("::Option<").and_then(|(_, inner)| inner.strip_suffix('>'));
+        if self.types.contains(&in_option.unwrap_or(name)) {
+            fields.extend(graph.kind_in_json(Graph::ROOT).map(|kind| ("", kind)));
+        }
+        fields
+    }
+}
+
+/// Returns whether the name of a type has `part` as a whole path. `shop::UserError` does not contain `shop::User`.
+fn contains_type(name: &str, part: &str) -> bool {
+    let is_in_path = |character: char| character.is_alphanumeric() || matches!(character, '_' | ':');
+    name.match_indices(part).any(|(start, _)| {
+        !name[..start].ends_with(is_in_path) && !name[start + part.len()..].starts_with(is_in_path)
+    })
 }
 
 /// Formats the service as a type: `Repo<shop::User>`.

@@ -114,13 +114,13 @@ async fn clients(cluster: &TestCluster, workers: &[&TestApp]) -> [ResilientClien
     [cluster.app("web").connect().await.unwrap().client(), ResilientClient::new(list)]
 }
 
-/// Makes 40 calls of each kind, and returns the tables that have got them. The request ids are the same each time.
-async fn reached_tables<T: Row>(client: &ResilientClient) -> Vec<String> {
+/// Makes 40 calls of each kind, and returns the tables that have got them.
+async fn reached_tables<T: Row>(cluster: &TestCluster, client: &ResilientClient) -> Vec<String> {
     let repo = RepoClient::<T, _>::new(client.attempts_max(1));
 
     let mut tables = BTreeSet::new();
     for id in 1..=40 {
-        tables.insert(repo.archive(Uuid::from_u128(id.into())).await.unwrap());
+        tables.insert(repo.archive(cluster.request_id()).await.unwrap());
         tables.insert(repo.delete(id).await.unwrap());
         tables.insert(repo.lock(id).await.unwrap());
         tables.insert(repo.watch(id, None).await.unwrap().next().await.unwrap().unwrap());

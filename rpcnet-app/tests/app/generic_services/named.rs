@@ -67,3 +67,30 @@ fn the_descriptors_and_the_schema_have_the_name_of_the_type() {
 
     assert_eq!(Vec::from_iter(Schema::of::<NamedRepoClient<Subscriber>>().services.keys()), ["Subscribers"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_type_that_keeps_the_name_of_the_trait_gets_no_calls_of_unnamed_types() {
+    mod next {
+        use super::*;
+
+        #[rpc_trait(name = T::SERVICE)]
+        pub(super) trait Repo<T: Entity> {
+            async fn put(&self, row: T) -> rpcnet::Result<T> {
+                Ok(row)
+            }
+
+            async fn delete(&self, id: u64) -> rpcnet::Result<String> {
+                Ok(format!("user {id}"))
+            }
+        }
+
+        impl Repo<User> for () {}
+    }
+
+    let users = rpcnet::InProcessChannel::new(next::RepoServer::<_, User>::new(())).unwrap();
+    assert_eq!(RepoClient::<User, _>::new(users.clone()).delete(1).await.unwrap(), "user 1");
+    assert_contains(
+        RepoClient::<Product, _>::new(users).delete(1).await.unwrap_err(),
+        &["other type arguments"],
+    );
+}

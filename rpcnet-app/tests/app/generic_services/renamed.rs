@@ -27,37 +27,69 @@ mod moved {
 async fn assert_serves_both_versions<Old: Row, New: Row>() {
     let cluster = new_cluster();
     let old = start_table::<Old>(&cluster, "old").await;
-    let client = cluster.app("shop").connect().await.unwrap().client();
-    let (old_repo, new_repo) = (RepoClient::<Old, _>::new(client.clone()), RepoClient::<New, _>::new(client));
+    let new = start_table::<New>(&cluster, "new").await;
+    let inventory = cluster.app("inventory").start(async |settings: rpcnet_app::AppBuilder| {
+        Ok::<_, rpcnet::AppError>(settings.bind().await?.service(InventoryServer::new(Stock(1))))
+    });
+    let clients = clients(&cluster, &[&old, &new, &inventory.await.unwrap()]).await;
 
     let deploy = async {
         tokio::time::sleep(SECOND).await;
-        let new = start_table::<New>(&cluster, "new").await;
-
         old.drain().await.unwrap();
-        tokio::time::sleep(SECOND).await;
-        new
+        tokio::time::sleep(5 * SECOND).await;
     };
     let call = async {
-        for id in 0.. {
-            for table in [old_repo.delete(id).await, new_repo.delete(id).await] {
-                table.unwrap();
-            }
-            for table in [old_repo.archive(cluster.request_id()).await, new_repo.lock(id).await] {
-                table.unwrap();
-            }
+        for (id, client) in (0..).zip(clients.iter().cycle()) {
+            RepoClient::<Old, _>::new(client.clone()).delete(id).await.unwrap();
+            RepoClient::<Old, _>::new(client.clone()).archive(cluster.request_id()).await.unwrap();
+            RepoClient::<New, _>::new(client.clone()).lock(id).await.unwrap();
             tokio::time::sleep(SECOND / 50).await;
         }
     };
-
-    let new = tokio::select! {
+    tokio::select! {
         biased;
-        new = deploy => new,
+        () = deploy => {}
         () = call => unreachable!(),
-    };
-    for client in clients(&cluster, &[&new]).await {
-        assert_eq!(reached_tables::<Old>(&client).await, ["new"]);
     }
+
+    for client in &clients {
+        assert_eq!(reached_tables::<Old>(&cluster, client).await, ["new"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_id_runs_once_for_the_clients_of_both_versions() {
+    let cluster = new_cluster();
+    let old = start_table::<User>(&cluster, "old").await;
+    let early = RepoClient::<Subscriber, _>::new(cluster.app("web").connect().await.unwrap().client());
+    let earlier_ids = Vec::from_iter((0..20).map(|_| cluster.request_id()));
+    for id in &earlier_ids {
+        assert_eq!(early.archive(*id).await.unwrap(), "old");
+    }
+
+    let new = start_table::<Subscriber>(&cluster, "new").await;
+    let old_repo = RepoClient::<User, _>::new(old.client());
+    let new_repo = RepoClient::<Subscriber, _>::new(new.client());
+    for id in earlier_ids {
+        assert_eq!([early.archive(id).await.unwrap(), new_repo.archive(id).await.unwrap()], ["old"; 2]);
+    }
+
+    for _ in 0..20 {
+        let id = cluster.request_id();
+        assert_eq!([old_repo.archive(id).await.unwrap(), new_repo.archive(id).await.unwrap()], ["old"; 2]);
+
+        let id = cluster.request_id();
+        assert_eq!([new_repo.archive(id).await.unwrap(), old_repo.archive(id).await.unwrap()], ["new"; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_call_with_a_copy_of_the_type_needs_no_wait() {
+    let cluster = new_cluster();
+    let _workers = [start_table::<User>(&cluster, "a").await, start_table::<User>(&cluster, "b").await];
+    let client = cluster.app("web").connect().await.unwrap().client().ready_timeout(Duration::ZERO);
+
+    RepoClient::<moved::User, _>::new(client).delete(1).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

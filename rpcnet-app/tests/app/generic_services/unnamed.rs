@@ -13,9 +13,9 @@ async fn a_call_reaches_only_the_workers_of_its_type() {
     let subscribers = start_table::<Subscriber>(&cluster, "subscribers").await;
 
     for client in clients(&cluster, &[&users, &products, &subscribers]).await {
-        assert_eq!(reached_tables::<Product>(&client).await, ["products"]);
-        assert_eq!(reached_tables::<User>(&client).await, ["users"]);
-        assert_eq!(reached_tables::<Subscriber>(&client).await, ["subscribers"]);
+        assert_eq!(reached_tables::<Product>(&cluster, &client).await, ["products"]);
+        assert_eq!(reached_tables::<User>(&cluster, &client).await, ["users"]);
+        assert_eq!(reached_tables::<Subscriber>(&cluster, &client).await, ["subscribers"]);
     }
 }
 
@@ -64,7 +64,42 @@ async fn primitive_types_are_different_services_too() {
     let names = start_table::<String>(&cluster, "names").await;
 
     let error = RepoClient::<u64, _>::new(names.client()).delete(1).await.unwrap_err();
-    assert_eq!(error.executed(), Executed::No, "{error}");
+    assert_contains(error, &["other type arguments"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_type_has_its_own_request_ids() {
+    let cluster = new_cluster();
+    let users = start_table::<User>(&cluster, "users").await;
+    let _products = start_table::<Product>(&cluster, "products").await;
+
+    for id in (1..=20).map(Uuid::from_u128) {
+        assert_eq!(RepoClient::<User, _>::new(users.client()).archive(id).await.unwrap(), "users");
+        assert_eq!(RepoClient::<Product, _>::new(users.client()).archive(id).await.unwrap(), "products");
+    }
+}
+
+#[rpc_trait]
+trait Cleanup {
+    #[rpc(on_unknown = "rerun")]
+    async fn run(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<[String; 2]>;
+}
+
+impl Cleanup for () {
+    #[expect(deprecated, reason = "only `record_step` can make two keyed calls")]
+    async fn run(&self, ctx: Context, _: Uuid) -> rpcnet::Result<[String; 2]> {
+        let users = RepoClient::<User, _>::in_process(Table("users"));
+        let products = RepoClient::<Product, _>::in_process(Table("products"));
+
+        let archive = |id| async move { Ok([users.archive(id).await?, products.archive(id).await?]) };
+        Ok(ctx.record_step("archive", archive).await?)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_does_not_take_the_call_to_another_type_for_a_retry() {
+    discard_other_logs();
+    assert_eq!(CleanupClient::in_process(()).run(Uuid::from_u128(7)).await.unwrap(), ["users", "products"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,11 +142,11 @@ async fn a_client_warns_once_of_a_type_that_only_its_name_distinguishes() {
     let _products = start_table::<Product>(&cluster, "products").await;
 
     let warnings = Warnings::capture();
-    reached_tables::<Author>(&authors.client()).await;
+    reached_tables::<Author>(&cluster, &authors.client()).await;
     assert_eq!(warnings.lines_with("name = T::SERVICE"), [""; 0]);
 
     let _users = start_table::<User>(&cluster, "users").await;
-    reached_tables::<Author>(&authors.client()).await;
+    reached_tables::<Author>(&cluster, &authors.client()).await;
     assert_eq!(warnings.lines_with("name = T::SERVICE").len(), 1, "{}", warnings.text());
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Reason, Request, Status,
-    workspace::{AttemptTerms, CallSpan, Failure, FailureKind, Handover, ServerRecords, plain_json},
+    workspace::{CallSpan, Failure, FailureKind, Handover, ServerRecords, plain_json},
 };
 use tokio::time::Instant;
 
@@ -150,12 +150,9 @@ async fn send_query(
         request.omit_arguments();
     }
 
-    let needs_same_types = call.shared.selection.needs_same_types(call.request);
-    let terms = AttemptTerms { needs_same_types, ..query.into() };
-
     let _in_flight = worker.track_in_flight();
     let process_id = worker.connected_process();
-    let result = worker.channel().invoke_attempt(&mut request, terms).await.map(drop);
+    let result = worker.channel().invoke_attempt(&mut request, query.into()).await.map(drop);
     result.inspect_err(|failure| record_fault(worker, call.request.method, process_id, failure))
 }
 

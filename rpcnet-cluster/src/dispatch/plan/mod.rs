@@ -268,7 +268,9 @@ impl<'a> Plan<'a> {
 
         let is_only_worker =
             release.worker.instance() != target.instance() || self.schedule.pinned_to().is_some();
-        self.start_attempt(now, Arc::clone(&release.worker), is_only_worker)
+        let mut attempt = self.start_attempt(now, Arc::clone(&release.worker), is_only_worker);
+        attempt.terms.needs_same_types &= !release.has_found_record;
+        attempt
     }
 
     /// Records that the handover to `target` has failed at `worker`. It counts as an attempt there, although the call was not sent.
@@ -321,7 +323,10 @@ impl<'a> Plan<'a> {
         });
 
         let wait = self.room.wait_limit(now, &self.route(), parallel).filter(|_| prior.is_none());
-        let needs_same_types = shared.selection.needs_same_types(request);
+        let may_have_record = self.schedule.pinned_to() == Some(endpoint.instance());
+        let needs_same_types =
+            !may_have_record && shared.selection.needs_same_types(endpoint.instance(), request);
+
         let terms = AttemptTerms { wait, handover: self.handover, needs_same_types };
         Attempt { prior, terms, ..self.count_attempt(now, endpoint, parallel) }
     }

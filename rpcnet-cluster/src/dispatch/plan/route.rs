@@ -160,7 +160,7 @@ impl Route<'_> {
         let diverts = || endpoint.health().diverts((now, call.random), call.health_key(), || call.affinity());
 
         let service = match status.service {
-            _ if !call.shared.selection.has_service(worker, call.request) => Standing::LacksService,
+            _ if !self.has_service(worker) => Standing::LacksService,
             _ if endpoint.lacks_method(call.request.method) => Standing::LacksMethod,
             standing if is_routed => standing,
             _ if is_keyed && !call.can_move_keyed_call() => Standing::Healthy,
@@ -171,6 +171,15 @@ impl Route<'_> {
             standing => standing,
         };
         EndpointStatus { service, ..status }
+    }
+
+    /// A keyed call follows its record also to a worker with only similar type arguments.
+    #[inline]
+    fn has_service(&self, worker: &Worker) -> bool {
+        let Call { shared, request, .. } = self.call;
+        shared.selection.has_service(worker, request)
+            || self.schedule.pinned_to() == Some(worker.instance())
+                && shared.selection.serves(worker, request)
     }
 
     /// Adds the findings of this call to the status. A list does not show a drain, and a backoff can end before the next attempt.

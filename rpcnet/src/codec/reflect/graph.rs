@@ -232,9 +232,9 @@ impl Graph {
             .map(|field| (field.name, self.slots[field.slot].is_omitted))
     }
 
-    /// Returns the name and the kind of each field and variant, including their aliases, and of the whole value as `root_name`.
-    pub(crate) fn field_kinds(&self, root_name: &'static str) -> Vec<(&'static str, &'static str)> {
-        let mut named_slots = vec![(root_name, Self::ROOT)];
+    /// Returns the name and the kind of each field and variant, including their aliases.
+    pub(crate) fn field_kinds(&self) -> Vec<(&'static str, &'static str)> {
+        let mut named_slots = Vec::new();
         for member in self.nodes.iter().flat_map(|node| self.members(node)) {
             let names = member.aliases.into_iter().chain([member.name]);
             named_slots.extend(names.map(|name| (name, member.slot)));
@@ -243,7 +243,7 @@ impl Graph {
     }
 
     /// Returns a kind that stays the same if a number gets more bits, or a value becomes optional.
-    fn kind_in_json(&self, slot: SlotId) -> Option<&'static str> {
+    pub(crate) fn kind_in_json(&self, slot: SlotId) -> Option<&'static str> {
         let node = self.inner_node(slot)?;
         let node = if node.hint == Hint::Option { self.inner_node(node.children.start)? } else { node };
 

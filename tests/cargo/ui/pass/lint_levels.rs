@@ -67,8 +67,19 @@ mod allowed {
         async fn charge(&self, amount: Cents) -> rpcnet::Result<()>;
     }
 
+    #[deprecated]
+    trait Amount {}
+
+    #[rpc_trait]
+    #[expect(deprecated, reason = "the bound stays for one release")]
+    trait Prices<T: Amount> {}
+
     #[rpc_trait]
     trait Receipts {
+        #[cfg(false)]
+        #[allow(a_lint_of_another_compiler)]
+        async fn mail(&self) -> rpcnet::Result<()>;
+
         #[deprecated]
         async fn print(&self) -> rpcnet::Result<()>;
     }
