@@ -11,7 +11,7 @@ use crate::{
     discovery,
     error::StartError,
     jobs::Job,
-    run::{Background, Parts, Stop, leave},
+    run::{Parts, Stop, leave},
     signals::{self, Signals},
     worker::Worker,
 };
@@ -38,7 +38,7 @@ pub struct App {
     slots: Vec<(String, usize, Vec<String>)>,
     /// The patterns of `without_automatic_limit`.
     unlimited: Vec<String>,
-    background: Background,
+    servers: Vec<Job>,
     /// `Some` if the app has handled signals since its start.
     signals: Option<Signals>,
     /// The first error of `service`.
@@ -49,9 +49,11 @@ impl App {
     pub(crate) fn new(
         worker: Option<Worker>,
         parts: Parts,
-        components: Components,
+        mut components: Components,
         signals: Option<Signals>,
     ) -> Self {
+        components.add_services(worker.iter().flat_map(|worker| worker.server.service_names()));
+
         Self {
             worker,
             parts,
@@ -59,7 +61,7 @@ impl App {
             access_rules: Vec::new(),
             slots: Vec::new(),
             unlimited: Vec::new(),
-            background: Background::default(),
+            servers: Vec::new(),
             signals,
             error: None,
         }
@@ -70,6 +72,7 @@ impl App {
     /// Its methods set selectors, retries and hedging. During the shutdown, it calls the app's own server if no other worker has the
     /// service, so that accepted calls can finish. Such a call has one attempt and no report.
     pub fn client(&self) -> ResilientClient {
+        self.components.handle_client_taken();
         self.parts.client.clone()
     }
 
@@ -103,12 +106,16 @@ impl App {
     /// Adds a service: the type `XServer` that `#[rpc_trait]` generates for a trait `X`. [`run`](Self::run) returns the error if
     /// the server already has one of its methods.
     pub fn service(mut self, service: impl Service) -> Self {
-        let result = match &mut self.worker {
-            Some(worker) => worker.server.service(service).map_err(StartError::Server),
-            None => Err(StartError::NoServer),
+        let Some(Worker { server, .. }) = &mut self.worker else {
+            self.error.get_or_insert(StartError::NoServer);
+            return self;
         };
 
-        self.error = self.error.or(result.err());
+        let earlier = server.service_names();
+        if let Err(error) = server.service(service) {
+            self.error.get_or_insert(StartError::Server(error));
+        }
+        self.components.add_services(server.service_names().difference(&earlier).cloned());
         self
     }
 
@@ -134,15 +141,15 @@ impl App {
     where
         F: Future<Output = rpcnet::Result<Self>>,
     {
-        if !self.components.add(name) {
-            return Ok(self);
-        }
+        let Some(index) = self.components.add(name) else { return Ok(self) };
+        let (node, outer) = (self.node().clone(), self.components.current);
+        self.components.enter(index);
 
-        let node = self.node().clone();
-        let result = Box::pin(wire(self)).await;
-        if result.is_err() {
+        let mut result = Box::pin(wire(self)).await;
+        match &mut result {
+            Ok(app) => app.components.enter(outer),
             // The process usually ends next, which the other members would count as a crash.
-            leave(&node).await;
+            Err(_) => leave(&node).await,
         }
         result
     }
@@ -191,7 +198,7 @@ impl App {
     /// For work that handlers depend on, use [`job`](Self::job).
     #[track_caller]
     pub fn task(mut self, job: impl Future<Output = ()> + Send + 'static) -> Self {
-        self.background.tasks.push(Job::new("task", |_| async {
+        self.components.current().tasks.push(Job::new("task", |_| async {
             job.await;
             Ok::<_, Infallible>(())
         }));
@@ -219,7 +226,7 @@ impl App {
     where
         F: Future<Output = rpcnet::Result<()>> + Send + 'static,
     {
-        self.background.jobs.push(Job::new("job", job));
+        self.components.current().jobs.push(Job::new("job", job));
         self
     }
 
@@ -239,7 +246,7 @@ impl App {
     where
         F: IntoFuture<Output = io::Result<()>, IntoFuture: Send + 'static>,
     {
-        self.background.servers.push(Job::new("server", |stop| server(stop).into_future()));
+        self.servers.push(Job::new("server", |stop| server(stop).into_future()));
         self
     }
 
@@ -254,7 +261,7 @@ impl App {
         E: fmt::Display,
     {
         self.parts.http.set_starting(true);
-        self.background.checks.add(name, check);
+        self.components.current().checks.add(name, check);
         self
     }
 
@@ -313,7 +320,7 @@ impl App {
             }
         };
 
-        Box::pin(self.parts.run(self.worker, self.background, stop)).await
+        Box::pin(self.parts.run(self.worker, self.components, self.servers, stop)).await
     }
 
     /// Checks the services, and adds the limits and the access rules.
@@ -328,7 +335,10 @@ impl App {
                 Ok(())
             }
             None => Err(StartError::NoServer),
-            Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
+            // `bind` precedes the components, so a program cannot know whether the selected ones have a service.
+            Some(worker) if !worker.server.has_own_methods() && !self.components.are_used() => {
+                Err(StartError::NoService)
+            }
             Some(worker) => {
                 self.parts.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
                 discovery::serve_feed(&mut worker.server, &self.parts.node, &mut self.access_rules);

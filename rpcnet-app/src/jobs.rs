@@ -19,14 +19,18 @@ use tokio::{
 };
 use tracing::error;
 
+use crate::exclusive::Exclusive;
+
 /// A future that completes when a job must end.
 pub(crate) type Stop = BoxFuture<'static, ()>;
+
+type Start = Box<dyn FnOnce(Stop) -> BoxFuture<'static, Result<(), String>> + Send>;
 
 /// A future of the program, before its start.
 pub(crate) struct Job {
     /// Names the job in logs and errors, by its kind and the place at which the program has added it.
     name: String,
-    start: Box<dyn FnOnce(Stop) -> BoxFuture<'static, Result<(), String>> + Send>,
+    start: Exclusive<Start>,
 }
 
 impl Job {
@@ -36,15 +40,26 @@ impl Job {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: fmt::Display,
     {
-        Self {
-            name: format!("the {kind} from {}", Location::caller()),
-            start: Box::new(|stop| Box::pin(async { start(stop).await.map_err(|error| error.to_string()) })),
-        }
+        let start: Start =
+            Box::new(|stop| Box::pin(async { start(stop).await.map_err(|error| error.to_string()) }));
+        Self { name: format!("the {kind} from {}", Location::caller()), start: Exclusive::new(start) }
+    }
+
+    /// Returns a job that first waits for `condition`.
+    pub(crate) fn after(self, condition: impl Future<Output = ()> + Send + 'static) -> Self {
+        let start = self.start.into_inner();
+        let start: Start = Box::new(|stop| {
+            Box::pin(async {
+                condition.await;
+                start(stop).await
+            })
+        });
+        Self { name: self.name, start: Exclusive::new(start) }
     }
 
     /// Logs an error or a panic, and returns it.
     async fn run(self, stop: Stop) -> Result<(), String> {
-        let cause = match catch_panic((self.start)(stop)).await {
+        let cause = match catch_panic(self.start.into_inner()(stop)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => format!("{} has failed: {error}", self.name),
             Err(panic) => format!("{} has panicked: {panic}", self.name),
@@ -105,11 +120,19 @@ impl RunningJobs {
         self.stop_at.send_replace(Some(time));
     }
 
-    /// Waits until the jobs have ended. At the deadline, cancels the remaining ones and returns an error that names them.
-    pub(crate) async fn join(mut self, deadline: Instant) -> Result<(), String> {
-        let _ = timeout_at(deadline, async { while self.tasks.join_next().await.is_some() {} }).await;
+    /// Waits until the jobs have ended. Cancel safe.
+    pub(crate) async fn ended(&mut self) {
+        while self.tasks.join_next().await.is_some() {}
+    }
 
-        let remaining = self.names.iter().filter(|(_, handle)| !handle.is_finished());
+    /// Waits until the jobs have ended. At the deadline, cancels the remaining ones and returns an error that names them.
+    pub(crate) async fn join_all(mut groups: Vec<Self>, deadline: Instant) -> Result<(), String> {
+        for jobs in &mut groups {
+            let _ = timeout_at(deadline, jobs.ended()).await;
+        }
+
+        let remaining =
+            groups.iter().flat_map(|jobs| &jobs.names).filter(|(_, handle)| !handle.is_finished());
         let remaining = Vec::from_iter(remaining.map(|(name, _)| name.clone()));
         if remaining.is_empty() {
             return Ok(());

@@ -85,11 +85,13 @@
 //! | `testkit` | no | the module `testkit`, which runs apps in a simulated cluster |
 
 mod app;
+mod background;
 mod builder;
 mod components;
 mod discovery;
 mod environment;
 mod error;
+mod exclusive;
 mod jobs;
 pub mod prelude;
 mod process;

@@ -1,12 +1,15 @@
-//! The checks that decide whether an app is ready.
+//! The checks that decide whether an app and each of its components are ready.
 
-use std::{convert::Infallible, fmt, time::Duration};
+use std::{convert::Infallible, fmt, future::poll_fn, task::Poll, time::Duration};
 
-use rpcnet::{transport::BoxFuture, workspace::warning_due};
+use rpcnet::{
+    transport::BoxFuture,
+    workspace::{warning_due, watch},
+};
 use rpcnet_cluster::ClusterMembership;
 use tokio::time::{sleep, timeout};
 
-use crate::jobs::catch_panic;
+use crate::{exclusive::Exclusive, jobs::catch_panic};
 
 /// The pause between two rounds of checks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -21,11 +24,142 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 type CheckFn = Box<dyn FnMut() -> BoxFuture<'static, Result<(), String>> + Send>;
 
+/// The results of the checks. Clones share them.
+#[derive(Debug, Clone)]
+pub(crate) struct Readiness {
+    node: ClusterMembership,
+    state: watch::Sender<State>,
+}
+
+#[derive(Debug, Clone)]
+struct State {
+    /// By the index of the component.
+    components: Vec<ComponentState>,
+    /// The reason that the checks have set. Any other one is a report of the program, which they must not replace.
+    reported: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+struct ComponentState {
+    parent: Option<usize>,
+    /// Whether all its checks have passed once.
+    has_passed: bool,
+    /// The reason of the last round, if it has failed.
+    problem: Option<String>,
+}
+
+impl State {
+    /// Returns a component, and those whose checks apply to it too.
+    fn with_ancestors(&self, index: usize) -> impl Iterator<Item = &ComponentState> {
+        std::iter::successors(self.components.get(index), |component| self.components.get(component.parent?))
+    }
+
+    fn has_started(&self, index: usize) -> bool {
+        self.with_ancestors(index).all(|component| component.has_passed)
+    }
+}
+
+impl Readiness {
+    /// Takes the parent of each component.
+    pub(crate) fn new(node: &ClusterMembership, parents: impl Iterator<Item = Option<usize>>) -> Self {
+        let components = parents.map(|parent| ComponentState { parent, has_passed: false, problem: None });
+        let state = State { components: components.collect(), reported: None };
+        Self { node: node.clone(), state: watch::Sender::new(state) }
+    }
+
+    /// Runs the checks of each component while the future is polled. A check can wait for another component, so they run side by side.
+    pub(crate) async fn run(&self, checks: Vec<Checks>) -> Infallible {
+        let rounds =
+            checks.into_iter().enumerate().map(|(index, checks)| Box::pin(self.repeat(index, checks)));
+        let mut rounds = Vec::from_iter(rounds);
+
+        poll_fn(|cx| {
+            for round in &mut rounds {
+                let Poll::Pending = round.as_mut().poll(cx);
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Returns whether the checks of a component and of the program have passed once.
+    pub(crate) fn has_started(&self, index: usize) -> bool {
+        self.state.borrow().has_started(index)
+    }
+
+    pub(crate) fn started(&self, index: usize) -> impl Future<Output = ()> + Send + use<> {
+        self.wait_for(move |state| state.has_started(index))
+    }
+
+    pub(crate) async fn all_started(&self) {
+        self.wait_for(|state| state.components.iter().all(|component| component.has_passed)).await;
+    }
+
+    /// Calls `handle` now, and after each round of checks.
+    pub(crate) async fn follow(&self, handle: impl Fn()) -> Infallible {
+        let mut rounds = self.state.subscribe();
+        loop {
+            handle();
+            // This cannot fail, because `self` has the sender.
+            let _ = rounds.changed().await;
+        }
+    }
+
+    /// Returns whether a component would be ready in a process of its own.
+    pub(crate) fn is_ready(&self, index: usize) -> bool {
+        let state = self.state.borrow();
+        let passes =
+            state.with_ancestors(index).all(|component| component.has_passed && component.problem.is_none());
+
+        passes && self.node.not_ready_reason().is_none_or(|reason| Some(reason) == state.reported)
+    }
+
+    fn wait_for<F: Fn(&State) -> bool + Send>(
+        &self,
+        condition: F,
+    ) -> impl Future<Output = ()> + Send + use<F> {
+        let state = self.state.clone();
+        async move { drop(state.subscribe().wait_for(condition).await) }
+    }
+
+    async fn repeat(&self, index: usize, mut checks: Checks) -> Infallible {
+        loop {
+            let result = checks.run().await;
+            self.state.send_modify(|state| self.record(state, index, result));
+
+            if checks.checks.is_empty() {
+                return std::future::pending().await;
+            }
+            let has_passed = self.state.borrow().components[index].has_passed;
+            sleep(if has_passed { INTERVAL } else { STARTING_INTERVAL }).await;
+        }
+    }
+
+    /// Records the result of a round, and reports the first problem of any component.
+    fn record(&self, state: &mut State, index: usize, result: Result<(), String>) {
+        let component = &mut state.components[index];
+        component.has_passed |= result.is_ok();
+        component.problem = result.err();
+
+        let current = self.node.not_ready_reason();
+        if current.is_some() && current != state.reported {
+            return;
+        }
+
+        let problem = state.components.iter().find_map(|component| component.problem.as_ref());
+        match problem {
+            Some(reason) => self.node.set_not_ready(reason),
+            None if current.is_some() => self.node.set_ready(),
+            None => {}
+        }
+        state.reported = problem.and_then(|_| self.node.not_ready_reason());
+    }
+}
+
+/// The checks of one component.
 #[derive(Default)]
 pub(crate) struct Checks {
-    checks: Vec<(String, CheckFn)>,
-    /// The reason that the last round has set. Any other one is a report of the program, which the checks must not replace.
-    reported: Option<String>,
+    checks: Vec<(String, Exclusive<CheckFn>)>,
 }
 
 impl Checks {
@@ -38,45 +172,13 @@ impl Checks {
             let result = check();
             Box::pin(async { result.await.map_err(|error| error.to_string()) })
         });
-        self.checks.push((name.to_owned(), check));
-    }
-
-    pub(crate) async fn wait_until_passed(&mut self, node: &ClusterMembership) {
-        while !self.run_and_report(node).await {
-            sleep(STARTING_INTERVAL).await;
-        }
-    }
-
-    pub(crate) async fn repeat(&mut self, node: &ClusterMembership) -> Infallible {
-        if self.checks.is_empty() {
-            return std::future::pending().await;
-        }
-
-        loop {
-            sleep(INTERVAL).await;
-            self.run_and_report(node).await;
-        }
-    }
-
-    /// Returns whether all checks have passed.
-    async fn run_and_report(&mut self, node: &ClusterMembership) -> bool {
-        let result = self.run().await;
-
-        let current = node.not_ready_reason();
-        if current.is_none() || current == self.reported {
-            match &result {
-                Err(reason) => node.set_not_ready(reason),
-                Ok(()) if current.is_some() => node.set_ready(),
-                Ok(()) => {}
-            }
-            self.reported = node.not_ready_reason().filter(|_| result.is_err());
-        }
-        result.is_ok()
+        self.checks.push((name.to_owned(), Exclusive::new(check)));
     }
 
     /// Returns the reason of the first check that fails.
     async fn run(&mut self) -> Result<(), String> {
         for (name, check) in &mut self.checks {
+            let check = check.get_mut();
             let problem = match timeout(TIMEOUT, catch_panic(async { check().await })).await {
                 Ok(Ok(Ok(()))) => continue,
                 Ok(Ok(Err(error))) => error,

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | 1. the jobs | 1. the tasks, once no resumable stream can depend on them |
 //! | 2. the readiness checks, until they pass | 2. the RPC server and the program's servers, after the notice |
-//! | 3. the RPC server | 3. the node, the HTTP port and the jobs |
-//! | 4. the program's servers and the tasks | |
+//! | 3. the RPC server | 3. the node, and the jobs of the components that can call other ones |
+//! | 4. the program's servers and the tasks | 4. the HTTP port and the remaining jobs |
 //!
 //! If the program has servers, or the HTTP port forwards calls, that port stops in step 2.
+//!
+//! A component whose checks have passed does not wait for the other ones: its tasks start, and this process can call its services.
 
-use std::{pin::pin, time::Duration};
+use std::{convert::Infallible, future::pending, mem::take, pin::pin, time::Duration};
 
 use rpcnet::{DrainReport, ServerHandle};
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
@@ -21,10 +23,12 @@ use tokio::{
 use tracing::{info, warn};
 
 use crate::{
+    background::{Jobs, start_tasks},
+    components::Components,
     error::StartError,
     jobs::{Job, RunningJobs},
-    readiness::Checks,
-    worker::{Worker, is_loopback},
+    readiness::Readiness,
+    worker::{OwnServices, StartedWorker, Worker, is_loopback},
 };
 
 /// The time that the HTTP port has to send its last responses, after all calls have ended.
@@ -33,7 +37,7 @@ const HTTP_GRACE: Duration = Duration::from_secs(2);
 /// The time that jobs have after the drain timeout. The node can need 3 s of it to leave.
 const JOB_GRACE: Duration = Duration::from_secs(5);
 
-/// The time that a node waits for the response of its seed before it leaves.
+/// The time that a node waits for the response of its seed before it leaves, or takes itself for the only worker.
 const JOIN_GRACE: Duration = Duration::from_millis(500);
 
 /// The parts that each app has.
@@ -45,13 +49,13 @@ pub(crate) struct Parts {
     pub(crate) drain_timeout: Duration,
 }
 
-/// The work of the program besides its services.
-#[derive(Debug, Default)]
-pub(crate) struct Background {
-    pub(crate) tasks: Vec<Job>,
-    pub(crate) jobs: Vec<Job>,
-    pub(crate) servers: Vec<Job>,
-    pub(crate) checks: Checks,
+/// The work that runs while the app serves.
+struct Foreground<'a> {
+    servers: Vec<Job>,
+    /// The tasks outside of a component.
+    tasks: Vec<Job>,
+    component_tasks: RunningJobs,
+    own: Option<&'a OwnServices>,
 }
 
 /// The cause of a shutdown.
@@ -70,39 +74,64 @@ impl Parts {
     pub(crate) async fn run(
         &self,
         worker: Option<Worker>,
-        mut background: Background,
+        mut components: Components,
+        servers: Vec<Job>,
         stop: impl Future<Output = Stop>,
     ) -> Result<DrainReport, StartError> {
+        let readiness =
+            Readiness::new(&self.node, components.running.iter().map(|component| component.parent));
+        let checks = components.running.iter_mut().map(|component| take(&mut component.checks));
+        let mut checks = Box::pin(readiness.run(checks.collect()));
+
+        // Only components need the server before the worker is ready.
+        let owners = components.owners();
+        let start =
+            |worker: Worker, client| worker.start(&self.node, &self.http, client, (&readiness, &owners));
+        let (early, late) = if components.are_used() { (worker, None) } else { (None, worker) };
+        let (mut started, own) = early.map(|worker| start(worker, Some(&self.client))).unzip();
+        let own = own.flatten();
+
         let failure = Failure::new(None);
-        let jobs = RunningJobs::start(std::mem::take(&mut background.jobs), recorder(&failure));
+        let jobs = Jobs::start(&mut components, recorder(&failure));
+        let (component_tasks, tasks) = start_tasks(&mut components, &readiness);
 
-        let mut failures = failure.subscribe();
-        let mut stop = pin!(async {
-            tokio::select! {
-                biased;
-                stop = stop => stop,
-                _ = failures.wait_for(Option::is_some) => Stop::Other,
-            }
-        });
-
+        let mut stop = pin!(stop_or_failure(stop, &failure));
         let is_ready = tokio::select! {
             biased;
-            () = background.checks.wait_until_passed(&self.node) => true,
+            never = &mut checks => match never {},
+            () = readiness.all_started() => true,
             _ = &mut stop => false,
+            never = self.serve_components(started.as_mut().zip(own.as_ref()), &readiness) => match never {},
         };
         self.http.set_starting(!is_ready);
+        if let Some(own) = &own {
+            own.allow_started(&readiness);
+        }
 
-        let (report, deadline) = match worker {
-            _ if !is_ready => (DrainReport::default(), Instant::now() + self.drain_timeout),
-            Some(worker) => {
-                let serve = |server| self.serve(Some(server), background, stop, &failure);
-                Box::pin(worker.serve_during(&self.node, &self.http, serve)).await
+        let (report, deadline) = if is_ready {
+            let stop = async {
+                tokio::select! {
+                    biased;
+                    stop = stop => stop,
+                    never = checks => match never {},
+                }
+            };
+            let work = Foreground { servers, tasks, component_tasks, own: own.as_ref() };
+
+            match started.or_else(|| late.map(|worker| start(worker, None).0)) {
+                Some(worker) => {
+                    let serve = |server| self.serve(Some(server), work, stop, &failure);
+                    Box::pin(worker.serve_during(serve)).await
+                }
+                None => Box::pin(self.serve(None, work, stop, &failure)).await,
             }
-            None => Box::pin(self.serve(None, background, stop, &failure)).await,
+        } else {
+            drop(checks);
+            component_tasks.cancel().await;
+            (DrainReport::default(), Instant::now() + self.drain_timeout)
         };
 
-        jobs.stop_at(Instant::now());
-        let (joined, ()) = tokio::join!(jobs.join(deadline + JOB_GRACE), self.close());
+        let (joined, ()) = tokio::join!(stop_jobs(jobs, own, deadline + JOB_GRACE), self.close());
         joined.inspect_err(|cause| tracing::error!("{cause}")).unwrap_or_else(recorder(&failure));
 
         #[cfg(feature = "otel")]
@@ -117,16 +146,39 @@ impl Parts {
         self.http.shutdown(HTTP_GRACE).await;
     }
 
-    /// Runs the servers, tasks and checks of the program until `stop`, and drains. Also returns the deadline of the drain.
+    /// Lets the components that have started serve this process, while the future is polled.
+    async fn serve_components(
+        &self,
+        worker: Option<(&mut StartedWorker<'_>, &OwnServices)>,
+        readiness: &Readiness,
+    ) -> Infallible {
+        let Some((worker, own)) = worker else { return pending().await };
+
+        // Other workers can have the services, and the records of their request ids.
+        let _ = timeout(JOIN_GRACE, self.node.joined()).await;
+        tokio::select! {
+            biased;
+            never = readiness.follow(|| own.allow_started(readiness)) => never,
+            never = worker.run_closed() => never,
+        }
+    }
+
+    /// Runs the servers and tasks of the program until `stop`, and drains. Also returns the deadline of the drain.
     async fn serve(
         &self,
         server: Option<ServerHandle>,
-        Background { tasks, servers, mut checks, .. }: Background,
+        Foreground { servers, tasks, component_tasks, own }: Foreground<'_>,
         stop: impl Future<Output = Stop>,
         failure: &Failure,
     ) -> (DrainReport, Instant) {
         let servers = RunningJobs::start(servers, recorder(failure));
         let tasks = RunningJobs::start(tasks, drop);
+        let cancel_tasks = async {
+            tokio::join!(tasks.cancel(), component_tasks.cancel());
+        };
+        if let Some(own) = own {
+            own.state.handle_serving();
+        }
 
         // The program can stop the server through its handle.
         let stopped = async { Some(server.as_ref()?.stopped().await) };
@@ -134,8 +186,10 @@ impl Parts {
             biased;
             stop = stop => (stop, None),
             Some(report) = stopped => (Stop::Other, Some(report)),
-            never = checks.repeat(&self.node) => match never {},
         };
+        if let Some(own) = own {
+            own.state.handle_shutdown();
+        }
 
         // The app cannot see the clients of the program's servers.
         let skips_notice = stop == Stop::CtrlC
@@ -150,7 +204,7 @@ impl Parts {
         let finish_servers = self.finish_servers(servers, notice_end, deadline);
 
         let Some(server) = server.filter(|_| early_report.is_none()) else {
-            tasks.cancel().await;
+            cancel_tasks.await;
             finish_servers.await;
             return (early_report.unwrap_or_default(), deadline);
         };
@@ -164,7 +218,7 @@ impl Parts {
         // A stream that a cancelled task has fed would end, and look complete.
         let cancel_tasks = async {
             let _ = timeout_at(deadline + JOB_GRACE, server.resumable_streams_ended()).await;
-            tasks.cancel().await;
+            cancel_tasks.await;
         };
         let drain = async {
             if skips_notice {
@@ -204,11 +258,30 @@ impl Parts {
 
         // An open page of a mounted service would keep its server from ending.
         let grace = deadline.saturating_duration_since(Instant::now()).max(HTTP_GRACE);
-        let (joined, ()) = tokio::join!(servers.join(deadline), self.http.shutdown(grace));
+        let (joined, ()) =
+            tokio::join!(RunningJobs::join_all(vec![servers], deadline), self.http.shutdown(grace));
         if let Err(cause) = joined {
             warn!("{cause}");
         }
     }
+}
+
+async fn stop_or_failure(stop: impl Future<Output = Stop>, failure: &Failure) -> Stop {
+    let mut failures = failure.subscribe();
+    tokio::select! {
+        biased;
+        stop = stop => stop,
+        _ = failures.wait_for(Option::is_some) => Stop::Other,
+    }
+}
+
+async fn stop_jobs(mut jobs: Jobs, own: Option<OwnServices>, deadline: Instant) -> Result<(), String> {
+    // The services must end before the last jobs stop: a job can wait for the end of their channels.
+    if let Some(own) = own {
+        own.state.handle_shutdown();
+        jobs.stop_callers(&own, deadline).await;
+    }
+    jobs.stop(deadline).await
 }
 
 /// Returns a function that records a failure, unless there was one before.

@@ -1,15 +1,19 @@
 //! The RPC server of an app: its limits, its access rules and its announcement.
 
+use std::{convert::Infallible, future::pending, sync::Arc};
+
 use rpcnet::{
     Address, DrainReport, Idempotency, Server, ServerHandle,
     schema::Schema,
-    workspace::{AnonymousCalls, LimitOverride},
+    transport::BoxFuture,
+    workspace::{AnonymousCalls, DurableHost, LimitOverride, OwnPort, service_of},
 };
-use rpcnet_cluster::{ClusterMembership, membership::DRAINING_TAG};
+use rpcnet_cluster::{ClusterMembership, OwnComponents, ResilientClient, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;
+use tokio::{sync::oneshot, time::Instant};
 use tracing::{info, warn};
 
-use crate::error::StartError;
+use crate::{components::Owners, error::StartError, readiness::Readiness};
 
 /// The parts that only an app with a server has.
 #[derive(Debug)]
@@ -19,6 +23,31 @@ pub(crate) struct Worker {
     /// Whether its store is one for several workers.
     shares_records: bool,
     _membership: LeaveOnDrop,
+}
+
+/// A server that has its services, and accepts no connections yet.
+pub(crate) struct StartedWorker<'a> {
+    handle: ServerHandle,
+    serving: BoxFuture<'static, ()>,
+    /// Announces the services, and opens the port.
+    open: BoxFuture<'a, ()>,
+    _membership: LeaveOnDrop,
+}
+
+/// The services as the components of this process call them while it starts and stops. Dropping this ends these calls.
+pub(crate) struct OwnServices {
+    pub(crate) state: Arc<OwnComponents>,
+    owners: Owners,
+    handle: ServerHandle,
+    _port: OwnPort,
+}
+
+/// Lets each durable method follow the checks of its own component.
+#[derive(Debug)]
+struct ComponentHost {
+    node: Arc<dyn DurableHost>,
+    readiness: Readiness,
+    owners: Owners,
 }
 
 /// The identities that the ports of a worker give to their clients.
@@ -92,40 +121,123 @@ impl Worker {
         Ok(())
     }
 
+    /// Starts the server without opening its port. With `client`, also lets the components call it.
+    pub(crate) fn start<'a>(
+        self,
+        node: &'a ClusterMembership,
+        http: &'a HttpServer,
+        client: Option<&ResilientClient>,
+        (readiness, owners): (&Readiness, &Owners),
+    ) -> (StartedWorker<'a>, Option<OwnServices>) {
+        self.complete_settings(node, http, readiness, owners);
+        let Self { server, shares_records, _membership, .. } = self;
+        let (handle, services, address) = (server.handle(), server.service_names(), server.local_addr());
+
+        let announce = node.announce_services(&server);
+        let (opener, opened) = oneshot::channel();
+        let (port, serving) = server.serve_after(async { drop(opened.await) });
+
+        let own = client.zip(node.visible_node(node.local_node_id())).map(|(client, own_node)| {
+            let state =
+                Arc::new(OwnComponents::new(port.calls(), own_node, shares_records, services.clone()));
+            client.use_own_components(Arc::clone(&state), node.call_identity());
+            OwnServices { state, owners: owners.clone(), handle: handle.clone(), _port: port }
+        });
+
+        let open = async move {
+            // In this order, no client sees a worker that accepts calls and has not announced its services.
+            announce.await;
+            node.remove_tag(DRAINING_TAG).await;
+            info!(
+                ?services,
+                rpc = %address,
+                gossip = %if node.has_gossip() { node.local_addr().to_string() } else { "off".to_owned() },
+                http = %http.local_addr(),
+                page = http.url().map(tracing::field::display),
+                "worker is ready"
+            );
+            let _ = opener.send(());
+        };
+        (StartedWorker { handle, serving: Box::pin(serving), open: Box::pin(open), _membership }, own)
+    }
+
+    fn complete_settings(
+        &self,
+        node: &ClusterMembership,
+        http: &HttpServer,
+        readiness: &Readiness,
+        owners: &Owners,
+    ) {
+        if !node.has_gossip() && !self.shares_records {
+            warn_about_unrouted_keys(&self.server.handle().schema());
+        }
+
+        let mut settings = self.server.worker_settings();
+        // The app has already rejected a worker that lacks services by mistake.
+        settings.may_lack_methods = true;
+
+        // The workers have no identity with which they could vouch for the clients of the application.
+        if matches!(self.clients, Clients::AnonymousOnThisHost) && http.has_authenticated_service() {
+            settings.trusts_anonymous_workers = true;
+        }
+
+        if let Some(node) = settings.durable_host.take() {
+            let host = ComponentHost { node, readiness: readiness.clone(), owners: owners.clone() };
+            settings.durable_host = Some(Arc::new(host));
+        }
+    }
+}
+
+impl StartedWorker<'_> {
+    /// Continues the durable requests of the components that are ready, while the future is polled.
+    pub(crate) async fn run_closed(&mut self) -> Infallible {
+        // The server cannot stop before its port has opened.
+        self.serving.as_mut().await;
+        pending().await
+    }
+
     /// Announces the services, and serves while `lifetime` runs. It must stop the server.
     pub(crate) async fn serve_during<F: Future<Output = (DrainReport, T)>, T>(
         self,
-        node: &ClusterMembership,
-        http: &HttpServer,
         lifetime: impl FnOnce(ServerHandle) -> F,
     ) -> (DrainReport, T) {
-        let Self { server, clients, shares_records, _membership } = self;
+        let Self { handle, serving, open, _membership } = self;
+        open.await;
 
-        if !node.has_gossip() && !shares_records {
-            warn_about_unrouted_keys(&server.handle().schema());
-        }
-
-        // The workers have no identity with which they could vouch for the clients of the application.
-        if matches!(clients, Clients::AnonymousOnThisHost) && http.has_authenticated_service() {
-            server.worker_settings().trusts_anonymous_workers = true;
-        }
-
-        // In this order, no client sees a worker that accepts calls and has not announced its services.
-        node.announce_services(&server).await;
-        node.remove_tag(DRAINING_TAG).await;
-        info!(
-            services = ?server.service_names(),
-            rpc = %server.local_addr(),
-            gossip = %if node.has_gossip() { node.local_addr().to_string() } else { "off".to_owned() },
-            http = %http.local_addr(),
-            page = http.url().map(tracing::field::display),
-            "worker is ready"
-        );
-
-        let lifetime = lifetime(server.handle());
-        let ((), output) = tokio::join!(server.serve(), lifetime);
+        let ((), output) = tokio::join!(serving, lifetime(handle));
         info!(calls_aborted = output.0.calls_aborted, "worker has stopped");
         output
+    }
+}
+
+impl OwnServices {
+    /// Allows calls to the components that have started.
+    pub(crate) fn allow_started(&self, readiness: &Readiness) {
+        self.state.handle_ready(|service| readiness.has_started(self.owners.of(service)));
+    }
+
+    /// Rejects further calls to a component.
+    pub(crate) fn stop(&self, index: usize) {
+        self.state.handle_stopped(|service| self.owners.of(service) == index);
+    }
+
+    /// Returns the last time at which a call was running.
+    pub(crate) fn last_use(&self) -> Instant {
+        if self.handle.load().running() > 0 { Instant::now() } else { self.state.last_call_end() }
+    }
+}
+
+impl DurableHost for ComponentHost {
+    fn cluster_name(&self) -> &str {
+        self.node.cluster_name()
+    }
+
+    fn may_continue(&self) -> bool {
+        self.node.may_continue()
+    }
+
+    fn is_ready(&self, method: &str) -> bool {
+        self.readiness.is_ready(self.owners.of(service_of(method).unwrap_or_default()))
     }
 }
 

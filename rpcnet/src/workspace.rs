@@ -50,7 +50,8 @@ pub use crate::{
 // The server of a worker:
 // - `rpcnet-cluster` links it to its node, and shows its full limits and the open ports in a diagnosis.
 // - `rpcnet-http` lists its own port, and ends a resumable stream before a graceful shutdown does.
-// - `rpcnet-app` overrides its limits from the environment, and sets its trusted clients.
+// - `rpcnet-app` overrides its limits from the environment, and sets its trusted clients. Its components call each other
+//   through the own port.
 // - `rpcnet-cluster`, `rpcnet-app` and `rpcnet-cli` find the service in a method name as its router does.
 pub use crate::idempotency::announce_cluster_worker;
 pub use crate::server::{
@@ -58,6 +59,7 @@ pub use crate::server::{
     full_limits::{FullLimit, Holder},
     keyed::node::ServerNode,
     listen::open_ports::{OpenPort, PortKind},
+    local::own_port::{OwnCalls, OwnPort},
     routing::{
         access::AnonymousCalls,
         method_limits::{LIMITS_VARIABLE, LimitOverride},

@@ -31,6 +31,10 @@ impl DurableHost for NodeAsHost {
         // A run passes no layer, and so not the gate either.
         let lacks_quorum =
             node.inner.publisher.has_quorum_gate.load(Relaxed) && node.require_quorum().is_err();
-        node.not_ready_reason().is_none() && !lacks_quorum
+        !lacks_quorum
+    }
+
+    fn is_ready(&self, _: &str) -> bool {
+        self.node.upgrade().is_some_and(|inner| ClusterMembership { inner }.not_ready_reason().is_none())
     }
 }

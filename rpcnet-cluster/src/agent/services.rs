@@ -32,7 +32,7 @@ impl ClusterMembership {
     /// [`VERSION_TAG`](crate::membership::VERSION_TAG), which count against the 640 bytes of all tags. If the names do not fit,
     /// the node logs a warning and announces none of them.
     pub fn announce_services(&self, server: &Server) -> impl Future<Output = ()> + Send + use<'_> {
-        // A server is not `Sync`, so the future must not borrow it.
+        // The future must not borrow the server, which `serve` consumes.
         let names = server.service_names();
         self.announce_to_clients_of(server);
 

@@ -1,7 +1,7 @@
 //! The client for calls to the workers of a registry.
 
 use std::{
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -20,7 +20,8 @@ use super::{
     driver::Driver,
     hedge::Hedge,
     methods::Methods,
-    own_server::OwnServer,
+    own_components::{OwnComponents, Target},
+    own_server::{DrainingServer, OwnServer},
     settings::{CallPolicy, Resilience},
     status_reader::StatusReader,
 };
@@ -165,7 +166,7 @@ pub struct ResilientClient {
     options: CallOptions,
     policy: CallPolicy,
     report_callback: Option<ReportCallback>,
-    own_server: Arc<OnceLock<OwnServer>>,
+    own_server: Arc<OwnServer>,
 }
 
 impl ResilientClient {
@@ -435,7 +436,16 @@ impl ResilientClient {
         identity: Option<Identity>,
         other_servers: Weak<()>,
     ) {
-        self.own_server.get_or_init(|| OwnServer::new(handle, identity, other_servers));
+        self.own_server.identity.get_or_init(|| identity);
+        self.own_server.draining.get_or_init(|| DrainingServer { handle, other_servers });
+    }
+
+    /// Lets this client, and those that are derived from it, call the components of this process while it starts and stops. For
+    /// `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn use_own_components(&self, components: Arc<OwnComponents>, identity: Option<Identity>) {
+        self.own_server.identity.get_or_init(|| identity);
+        self.own_server.components.get_or_init(|| components);
     }
 
     /// Follows the calls of a service or method to the deepest one that fails or is slow, and returns the text of `rpcnet why`.
@@ -481,6 +491,35 @@ impl ResilientClient {
         result
     }
 
+    /// Runs a call of a worker that is starting or draining.
+    async fn run_with_own_server(&self, mut request: Request) -> Result<Response, Status> {
+        let (shared, own_server) = (&*self.shared, &*self.own_server);
+        request.options = std::mem::take(&mut request.options).or(&self.options);
+
+        if let Some(server) = own_server.only_worker(shared, &request) {
+            return own_server.invoke_draining(shared, server, request).await;
+        }
+
+        let mut client = self.clone();
+        if let Some(components) = own_server.components.get() {
+            // The components of a system start together, and each can have to load its data first.
+            if components.is_starting() && self.policy.ready_timeout == Self::READY_TIMEOUT_DEFAULT {
+                client.policy.ready_timeout = CallOptions::TIMEOUT_DEFAULT;
+            }
+
+            let target =
+                components.wait_for_target(shared, &mut request, client.policy.ready_timeout).await?;
+            if let Target::Own(instance) = target {
+                return own_server.invoke_component(shared, components, instance, request).await;
+            }
+        }
+
+        match &client.report_callback {
+            Some(callback) => client.run_and_report(callback, request).await,
+            None => client.run_with_report(request).await.0,
+        }
+    }
+
     /// Creates a call with the options of this client.
     #[inline]
     fn new_call<'a>(&'a self, request: &'a mut Request, now: Instant, is_reported: bool) -> Driver<'a> {
@@ -508,11 +547,8 @@ impl CallInvoker for ResilientClient {
     #[inline]
     fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
         async move {
-            if let Some(server) = self.own_server.get()
-                && let Some(worker) = server.only_worker(&self.shared, &request)
-            {
-                request.options = std::mem::take(&mut request.options).or(&self.options);
-                return Box::pin(server.invoke(&self.shared, worker, request)).await;
+            if self.own_server.is_used() {
+                return Box::pin(self.run_with_own_server(request)).await;
             }
             if let Some(callback) = &self.report_callback {
                 // Boxed, because most clients have no callback.

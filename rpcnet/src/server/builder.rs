@@ -501,7 +501,7 @@ impl ServerBuilder {
             router,
             settings,
             worker_settings: Mutex::default(),
-            listener,
+            listener: Mutex::new(listener),
             address,
             shutdown_signal: ShutdownSignal::new(),
         })

@@ -72,6 +72,12 @@ impl ServerHandle {
         self.channel.local_connections.get().is_some() && self.channel.grace.borrow().is_none()
     }
 
+    /// Returns whether the server has shut down or was dropped. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn has_stopped(&self) -> bool {
+        self.channel.report.borrow().is_some()
+    }
+
     /// Creates the schema of the server's services. It does not change after the server has started to serve.
     pub fn schema(&self) -> Schema {
         Schema::from_layouts(&self.services.lock())

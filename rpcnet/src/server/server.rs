@@ -12,6 +12,7 @@ use super::{
     handle::ServerHandle,
     keyed::durable::{check_store, prepare_store},
     listen::{accept::AcceptLoop, open_ports::OpenPort, starting::StartingListener},
+    local::own_port::OwnPort,
     routing::{
         access::AccessRule, handler::untyped_handler, router::Router, self_check::warn_about_settings,
         service::Service, slots::SlotGroup,
@@ -46,7 +47,8 @@ pub struct Server {
     pub(super) router: Router,
     pub(super) settings: ServerSettings,
     pub(super) worker_settings: Mutex<WorkerSettings>,
-    pub(super) listener: Box<dyn Listener>,
+    /// Never locked. The mutex makes the server `Sync`, which a listener need not be.
+    pub(super) listener: Mutex<Box<dyn Listener>>,
     pub(crate) address: Address,
     pub(super) shutdown_signal: ShutdownSignal,
     /// The identity in the certificate of the server.
@@ -215,7 +217,8 @@ impl Server {
     /// Replies "starting" to cluster clients until the server serves. For `rpcnet-app`.
     #[doc(hidden)]
     pub fn reply_starting(self) -> Self {
-        Self { listener: Box::new(StartingListener::new(self.listener, &self.settings)), ..self }
+        let listener = StartingListener::new(self.listener.into_inner(), &self.settings);
+        Self { listener: Mutex::new(Box::new(listener)), ..self }
     }
 
     /// Serves until its [`handle`](Self::handle) shuts it down.
@@ -231,21 +234,39 @@ impl Server {
     /// there. Calls that still run after [`shutdown_timeout`](crate::ServerBuilder::shutdown_timeout) are aborted.
     /// [`ServerHandle::drain`] does the same with a timeout of its own, and returns the number of aborted calls.
     pub async fn serve_with_shutdown(self, shutdown: impl Future<Output = ()>) {
-        let Self {
-            mut router,
-            mut settings,
-            worker_settings,
-            listener,
-            address,
-            shutdown_signal,
-            identity,
-            open_port: _listed,
-        } = self;
+        let (own_port, serving) = self.start(std::future::ready(()), shutdown);
+        drop(own_port);
+        serving.await;
+    }
 
-        worker_settings.into_inner().apply(&mut router, &mut settings);
+    /// Like [`serve`](Self::serve), but accepts only the calls of the returned port until `opened` completes. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn serve_after(self, opened: impl Future<Output = ()>) -> (OwnPort, impl Future<Output = ()>) {
+        self.start(opened, std::future::pending())
+    }
+
+    fn start(
+        self,
+        opened: impl Future<Output = ()>,
+        shutdown: impl Future<Output = ()>,
+    ) -> (OwnPort, impl Future<Output = ()>) {
+        let Self { mut router, mut settings, worker_settings, listener, address, identity, .. } = self;
+        let (shutdown_signal, open_port) = (self.shutdown_signal, self.open_port);
+
+        let worker_settings = worker_settings.into_inner();
+        if !router.has_own_methods() && !worker_settings.may_lack_methods {
+            tracing::warn!(%address, "the server has no methods, and rejects all calls; add a service with `service`");
+        }
+        worker_settings.apply(&mut router, &mut settings);
         warn_about_settings(&router, &address, identity.as_ref());
 
-        AcceptLoop::new(listener, router, settings).run(shutdown_signal, shutdown).await;
+        let accept_loop = AcceptLoop::new(listener.into_inner(), router, settings);
+        let own_port = accept_loop.own_port();
+        let serving = async move {
+            let _listed = open_port;
+            accept_loop.run(shutdown_signal, opened, shutdown).await;
+        };
+        (own_port, serving)
     }
 }
 

@@ -29,6 +29,8 @@ pub struct WorkerSettings {
     pub trusts_anonymous_on_behalf: bool,
     /// Whether clients without an identity may name the HTTP client of a keyed call. Only for development.
     pub trusts_anonymous_workers: bool,
+    /// Whether a server without a service is intended, as in a process whose components only make calls.
+    pub may_lack_methods: bool,
     /// The workers that may look for the records of their HTTP clients.
     pub other_workers: Option<OtherWorkers>,
 }

@@ -30,6 +30,8 @@ pub(crate) struct KeyedCalls {
     node: Option<Arc<dyn ServerNode>>,
     /// Set by the first keyed call or query.
     is_used: OnceLock<()>,
+    /// The time from which the server has accepted connections.
+    opened_at: OnceLock<Instant>,
 }
 
 impl KeyedCalls {
@@ -39,13 +41,22 @@ impl KeyedCalls {
         admission: Arc<Admission>,
         node: Option<Arc<dyn ServerNode>>,
     ) -> Self {
-        Self { cache, gateways, admission, node, is_used: OnceLock::new() }
+        Self { cache, gateways, admission, node, is_used: OnceLock::new(), opened_at: OnceLock::new() }
+    }
+
+    pub(crate) fn handle_port_opened(&self) {
+        self.opened_at.get_or_init(Instant::now);
     }
 
     /// Adds the properties of the records to the methods in the hello of a new connection.
     pub(crate) fn describe_records(&self, methods: MethodVersions) -> MethodVersions {
         let node = self.node.as_deref().map(ServerNode::id);
-        let terms = self.cache.handovers.handover_terms(Instant::now().into_std(), node);
+        let mut terms = self.cache.handovers.handover_terms(Instant::now().into_std(), node);
+
+        // Until the port has opened, other workers have had the request ids of this one.
+        if let Some(opened_at) = self.opened_at.get() {
+            terms.uptime = opened_at.elapsed();
+        }
 
         methods
             .with_handover(terms)

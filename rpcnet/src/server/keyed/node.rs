@@ -18,6 +18,11 @@ pub trait DurableHost: Debug + Send + Sync + 'static {
     /// Returns the name of the cluster. Its workers continue only its own requests, also if another one uses the same store.
     fn cluster_name(&self) -> &str;
 
-    /// Returns whether the worker may continue open requests now: it is ready, and holds the quorum if its writes need that.
+    /// Returns whether the worker may continue open requests now: it holds the quorum if its writes need that.
     fn may_continue(&self) -> bool;
+
+    /// Returns whether the worker is ready for the open requests of this method.
+    fn is_ready(&self, _method: &str) -> bool {
+        true
+    }
 }

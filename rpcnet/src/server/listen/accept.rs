@@ -29,6 +29,7 @@ use crate::{
     base::{log_limit::warning_due, open_files, task},
     server::{
         dispatcher::RequestDispatcher,
+        local::own_port::OwnPort,
         routing::router::Router,
         settings::ServerSettings,
         shutdown::{DrainReport, ShutdownSignal},
@@ -90,13 +91,30 @@ impl AcceptLoop {
         }
     }
 
-    /// Accepts connections until `shutdown` completes or a handle requests a drain. Then drains the server.
-    pub(crate) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
+    pub(crate) fn own_port(&self) -> OwnPort {
+        OwnPort::new(&self.dispatcher)
+    }
+
+    /// Accepts connections from the end of `opened` until `shutdown` completes or a handle requests a drain. Then drains the server.
+    pub(crate) async fn run(
+        mut self,
+        signal: ShutdownSignal,
+        opened: impl Future<Output = ()>,
+        shutdown: impl Future<Output = ()>,
+    ) {
         let (mut shutdown, mut drain_requested) =
             (std::pin::pin!(shutdown), std::pin::pin!(signal.notice().draining()));
-        self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut monitor_store = std::pin::pin!(self.dispatcher.monitor_store());
         let mut runner = Box::pin(self.dispatcher.continue_requests(Some(signal.notice())));
+        tokio::select! {
+            biased;
+            () = opened => {}
+            never = &mut monitor_store => match never {},
+            never = &mut runner => match never {},
+        }
+
+        self.dispatcher.keyed.handle_port_opened();
+        self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut shortage = std::pin::pin!(open_files::shortage());
         loop {
             tokio::select! {

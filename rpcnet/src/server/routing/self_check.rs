@@ -12,10 +12,6 @@ use crate::{
 
 /// Logs each problem of a server that starts to serve. `identity` is that of its certificate.
 pub(crate) fn warn_about_settings(router: &Router, address: &Address, identity: Option<&Identity>) {
-    if !router.has_own_methods() {
-        warn!(%address, "the server has no methods, and rejects all calls; add a service with `service`");
-    }
-
     for pattern in router.access_rules().callers().map(ToString::to_string) {
         if let Some(problem) = pattern_problem(&pattern, identity) {
             warn!(%address, pattern, "{problem}");

@@ -109,14 +109,16 @@ impl Runner {
         for lane in &mut self.lanes {
             lane.has_backlog = false;
         }
-        if !self.calls.may_continue() {
+        let lanes =
+            Vec::from_iter(self.lanes.iter_mut().filter(|lane| self.calls.may_continue(&lane.route.name)));
+        if lanes.is_empty() {
             return Ok(());
         }
 
-        let demands = Vec::from_iter(self.lanes.iter().map(LaneRuns::demand));
+        let demands = Vec::from_iter(lanes.iter().map(|lane| lane.demand()));
         let mut due = store.take_due(self.calls.cluster_name(), &demands).await?;
 
-        for (lane, demand) in self.lanes.iter_mut().zip(demands) {
+        for (lane, demand) in lanes.into_iter().zip(demands) {
             let taken = Vec::from_iter(due.extract_if(.., |open| demand.includes(open)));
             lane.has_backlog = taken.len() >= demand.room;
 

@@ -35,8 +35,8 @@ impl DurableCalls {
         self.host.as_deref().map_or("", DurableHost::cluster_name)
     }
 
-    pub(super) fn may_continue(&self) -> bool {
-        self.host.as_deref().is_none_or(DurableHost::may_continue)
+    pub(super) fn may_continue(&self, method: &str) -> bool {
+        self.host.as_deref().is_none_or(|host| host.may_continue() && host.is_ready(method))
     }
 }
 

@@ -1,0 +1,247 @@
+//! Lets the components of an app call each other while their worker starts and stops.
+//!
+//! The worker then gets no calls from the cluster. But a component that is ready would get them if it had a process of its own.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use rpcnet::{
+    CallOptions, Code, Executed, Request, Status,
+    workspace::{OwnCalls, service_of, watch},
+};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::{attempt::connect_deadline, call::ClientShared};
+use crate::{
+    base::{Instance, Node},
+    endpoint::Endpoint,
+    reason::NO_WORKERS,
+    registry::Worker,
+};
+
+/// The number of other workers to which a call connects at once, to find a reachable one.
+const CONCURRENT_CONNECTS_MAX: usize = 4;
+
+/// The interval at which a waiting call looks for other workers.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The services of this process, and which of them it may call without its port. For `rpcnet-app`.
+#[derive(Debug)]
+pub struct OwnComponents {
+    pub(super) calls: OwnCalls,
+    /// This node at its start. The registry lacks it without gossip, and after it has left.
+    node: Node,
+    /// Whether the store of the server is one for several workers.
+    shares_records: bool,
+    /// False while the worker serves. Each call reads it.
+    is_used: AtomicBool,
+    is_starting: AtomicBool,
+    services: watch::Sender<BTreeMap<String, ServiceState>>,
+    pub(super) last_call_end: Mutex<Instant>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ServiceState {
+    Starting,
+    Ready,
+    Stopped,
+}
+
+/// The receiver of a call.
+pub(super) enum Target {
+    Cluster,
+    /// This process, with the name that it has in the registry.
+    Own(Instance),
+}
+
+impl OwnComponents {
+    /// Creates the state of a worker that is starting.
+    pub fn new(
+        calls: OwnCalls,
+        node: Node,
+        shares_records: bool,
+        services: impl IntoIterator<Item = String>,
+    ) -> Self {
+        let services = services.into_iter().map(|name| (name, ServiceState::Starting));
+        Self {
+            calls,
+            node,
+            shares_records,
+            is_used: AtomicBool::new(true),
+            is_starting: AtomicBool::new(true),
+            services: watch::Sender::new(services.collect()),
+            last_call_end: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Allows calls to the services that `is_ready` selects.
+    pub fn handle_ready(&self, is_ready: impl Fn(&str) -> bool) {
+        self.set_state(ServiceState::Ready, is_ready);
+    }
+
+    /// Leaves all calls to the cluster, because the worker serves.
+    pub fn handle_serving(&self) {
+        self.is_starting.store(false, Ordering::Relaxed);
+        self.is_used.store(false, Ordering::Relaxed);
+    }
+
+    /// Takes the calls again, because the worker shuts down.
+    pub fn handle_shutdown(&self) {
+        self.is_starting.store(false, Ordering::Relaxed);
+        self.is_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Rejects further calls to the services that `has_stopped` selects.
+    pub fn handle_stopped(&self, has_stopped: impl Fn(&str) -> bool) {
+        self.set_state(ServiceState::Stopped, has_stopped);
+    }
+
+    /// Returns the time at which the last call to an own service has ended.
+    pub fn last_call_end(&self) -> Instant {
+        *self.last_call_end.lock()
+    }
+
+    fn set_state(&self, new: ServiceState, applies: impl Fn(&str) -> bool) {
+        self.services.send_modify(|services| {
+            for (_, state) in services.iter_mut().filter(|(name, _)| applies(name)) {
+                *state = new;
+            }
+        });
+    }
+
+    #[inline]
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.is_starting.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Waits until another worker or an own component can take the call, and prefers the former. The wait counts toward the timeout of
+    /// the call.
+    pub(super) async fn wait_for_target(
+        &self,
+        shared: &ClientShared,
+        request: &mut Request,
+        ready_timeout: Duration,
+    ) -> Result<Target, Status> {
+        let started_at = Instant::now();
+        let deadline = request.deadline_with_origin(started_at.into_std()).0.map(Instant::from_std);
+        let timeout = deadline.map_or(CallOptions::TIMEOUT_DEFAULT, |deadline| deadline - started_at);
+        let until = started_at + timeout.min(ready_timeout);
+
+        let mut changes = self.services.subscribe();
+        let target = loop {
+            changes.borrow_and_update();
+            match self.find_target(shared, request, until).await {
+                Ok(target) => break target,
+                Err(cause) if Instant::now() >= until => {
+                    return Err(no_worker_error(request, until - started_at, cause));
+                }
+                Err(_) => {}
+            }
+
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = sleep_until(until.min(Instant::now() + POLL_INTERVAL)) => {}
+            }
+        };
+
+        if let Some(deadline) = deadline {
+            request.options = std::mem::take(&mut request.options).timeout(deadline - Instant::now());
+        }
+        Ok(target)
+    }
+
+    /// The error is the reason why this process cannot take the call now.
+    async fn find_target(
+        &self,
+        shared: &ClientShared,
+        request: &Request,
+        until: Instant,
+    ) -> Result<Target, &'static str> {
+        if !self.is_used() || self.state_of(request).is_none() {
+            return Ok(Target::Cluster);
+        }
+        // Only a channel marks an attempt as older than the records.
+        if request.tracking_id().is_some_and(|id| shared.request_ids.is_untraceable(id)) {
+            return Ok(Target::Cluster);
+        }
+
+        let _ = timeout_at(connect_deadline(until), shared.registry.wait_until_loaded()).await;
+        let snapshot = shared.registry.snapshot();
+        let is_own = |worker: &&Worker| worker.id == self.node.id || Some(worker.addr) == self.node.rpc_addr;
+        let (own, mut others): (Vec<_>, Vec<_>) = snapshot.workers.iter().partition(is_own);
+
+        // A predecessor can have had the same address.
+        let own = own.iter().max_by_key(|worker| worker.id == self.node.id);
+        let tags = own.map_or(&self.node.tags, |worker| &worker.tags);
+        if shared.selection.selector().is_some_and(|selector| !selector.matches(tags)) {
+            return Ok(Target::Cluster);
+        }
+
+        // A list of addresses does not show the services of a worker. Only a call with a key must try such a worker first.
+        let needs_handover = request.request_id.is_some() && !self.shares_records;
+        let has_key = needs_handover || request.options.get_route_key().is_some();
+        others.retain(|other| {
+            let has_services = other.services().next().is_some();
+            !other.is_starting() && shared.selection.serves(other, request) && (has_key || has_services)
+        });
+
+        let (draining, serving): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| other.is_draining());
+        if is_any_reachable(endpoints(&serving), connect_deadline(until)).await {
+            return Ok(Target::Cluster);
+        }
+        if needs_handover && !draining.is_empty() {
+            return Err("another worker is draining, and can have the record of the request id");
+        }
+
+        let instance = Instance { id: self.node.id, generation: self.node.generation };
+        match self.state_of(request) {
+            Some(ServiceState::Ready) => Ok(Target::Own(own.map_or(instance, |worker| worker.instance()))),
+            Some(ServiceState::Stopped) => Err(
+                "its component in this process has stopped; add it before the components that call it while they stop",
+            ),
+            _ => Err("its component in this process has not passed its checks"),
+        }
+    }
+
+    fn state_of(&self, request: &Request) -> Option<ServiceState> {
+        self.services.borrow().get(service_of(&request.name)?).copied()
+    }
+}
+
+fn endpoints(workers: &[&Worker]) -> Vec<Arc<Endpoint>> {
+    workers.iter().map(|worker| Arc::clone(worker.endpoint())).collect()
+}
+
+/// The registry still lists a worker that has just crashed, such as the predecessor of this process.
+async fn is_any_reachable(endpoints: Vec<Arc<Endpoint>>, deadline: Instant) -> bool {
+    if endpoints.iter().any(|endpoint| endpoint.connected_process().is_some()) {
+        return true;
+    }
+
+    let connects =
+        endpoints.into_iter().map(|endpoint| async move { endpoint.ready(deadline).await.is_ok() });
+    let connects = stream::iter(Vec::from_iter(connects)).buffer_unordered(CONCURRENT_CONNECTS_MAX);
+    connects.any(std::future::ready).await
+}
+
+fn no_worker_error(request: &Request, waited: Duration, cause: &str) -> Status {
+    let message = format!("{}: no worker is available, after waiting for {waited:?}: {cause}", request.name);
+    Status::with_code(Code::Unavailable, NO_WORKERS, Executed::No, message)
+}
