@@ -25,6 +25,7 @@ use crate::{
     discovery::{self, Source},
     environment::Environment,
     error::StartError,
+    exclusive::Exclusive,
     process, readiness,
     run::Parts,
     signals::Signals,
@@ -36,7 +37,7 @@ use crate::{
 const MONITORING: &str = "monitoring";
 
 /// Changes the settings of one of the underlying builders.
-type Configure<B, R = B> = Box<dyn FnOnce(B) -> R + Send>;
+type Configure<B, R = B> = Exclusive<Box<dyn FnOnce(B) -> R + Send>>;
 
 /// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment, except for
 /// `RPCNET_METHOD_LIMITS` and `RPCNET_DRAIN_SECONDS`. Seeds in code add to `RPCNET_SEEDS`.
@@ -218,7 +219,7 @@ impl AppBuilder {
     /// other workers, so several workers need a shared store.
     pub fn workers(mut self, lists: impl Stream<Item = Vec<ListedWorker>> + Send + 'static) -> Self {
         let source = |transport, balancer| WorkerRegistry::from_lists(lists, transport, balancer);
-        self.source = Some(Box::new(source));
+        self.source = Some(Exclusive::new(Box::new(source)));
         self
     }
 
@@ -227,7 +228,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(ServerBuilder) -> ServerBuilder + Send + 'static,
     ) -> Self {
-        self.server_settings.push(Box::new(configure));
+        self.server_settings.push(Exclusive::new(Box::new(configure)));
         self
     }
 
@@ -237,7 +238,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(ClusterMembershipBuilder) -> ClusterMembershipBuilder + Send + 'static,
     ) -> Self {
-        self.node_settings.push(Box::new(configure));
+        self.node_settings.push(Exclusive::new(Box::new(configure)));
         self
     }
 
@@ -252,7 +253,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(HttpServerBuilder) -> Result<HttpServerBuilder, HttpError> + Send + 'static,
     ) -> Self {
-        self.http_settings.push(Box::new(configure));
+        self.http_settings.push(Exclusive::new(Box::new(configure)));
         self
     }
 
@@ -375,7 +376,9 @@ impl AppBuilder {
         let mut caller = self.start_caller();
 
         Ok(ResilientClient::new(match caller.source.take() {
-            Some(source) => source(caller.node_builder().configured_transport(), caller.balancer),
+            Some(source) => {
+                source.into_inner()(caller.node_builder().configured_transport(), caller.balancer)
+            }
             None => caller.remote_registry()?.build(),
         }))
     }
@@ -434,7 +437,8 @@ impl AppBuilder {
             })?;
         }
 
-        let http = self.http_settings.drain(..).try_fold(http, |http, configure| configure(http))?;
+        let http =
+            self.http_settings.drain(..).try_fold(http, |http, configure| configure.into_inner()(http))?;
         if self.is_simulated {
             return Ok(http.build().await?);
         }
@@ -463,7 +467,8 @@ impl AppBuilder {
             server = store::add_store(server, url).await?;
         }
 
-        let mut server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
+        let mut server =
+            self.server_settings.drain(..).fold(server, |server, configure| configure.into_inner()(server));
         if self.has_quorum_gate {
             server = server.layer(ClusterMembership::quorum_gate_of(Arc::clone(&self.node)));
         }
@@ -499,7 +504,7 @@ impl AppBuilder {
             node = node.tag(key, value);
         }
 
-        let node = self.node_settings.drain(..).fold(node, |node, configure| configure(node));
+        let node = self.node_settings.drain(..).fold(node, |node, configure| configure.into_inner()(node));
         if self.source.is_some() { node.without_gossip() } else { node }
     }
 
@@ -511,7 +516,7 @@ impl AppBuilder {
     ) -> Result<App, StartError> {
         self.environment.warn_about_unused_seeds();
         let client = ResilientClient::new(match self.source {
-            Some(source) => source(node.call_transport(), self.balancer),
+            Some(source) => source.into_inner()(node.call_transport(), self.balancer),
             None => WorkerRegistry::new(&node, self.balancer),
         });
         http.set_client(&client);

@@ -13,6 +13,8 @@ use rpcnet_cluster::{
     status::{MEMBERS_METHOD, MemberPage},
 };
 
+use crate::exclusive::Exclusive;
+
 /// The value of [`DRAINING_TAG`] until a worker serves.
 const STARTING: &str = "starting";
 
@@ -26,16 +28,16 @@ const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const FEED_METHOD: &str = "rpcnet/feed";
 
 /// Creates the registry of an app without gossip.
-pub(crate) type Source = Box<dyn FnOnce(Arc<dyn Transport>, Balancer) -> WorkerRegistry + Send>;
+pub(crate) type Source = Exclusive<Box<dyn FnOnce(Arc<dyn Transport>, Balancer) -> WorkerRegistry + Send>>;
 
 pub(crate) fn static_source(names: String) -> Source {
-    Box::new(|transport, balancer| {
+    Exclusive::new(Box::new(|transport, balancer| {
         let list = WorkerRegistry::static_list([names]).share_request_ids();
         let registry = list.transport(Arc::clone(&transport)).balancing(balancer).build();
 
         task::spawn(warn_about_unlisted_peers(registry.clone(), transport));
         registry
-    })
+    }))
 }
 
 /// Warns once. A load balancer looks like a single worker, so request ids would reach any of its workers.

@@ -124,7 +124,8 @@ impl Cause for AppError {
 /// - `&str` and `String`
 ///
 /// Like `anyhow::Error`, it does not implement [`std::error::Error`] itself, because this would prevent the conversion
-/// with `?`. In a function that returns `anyhow::Result`, write `.map_err(|error| anyhow!("{error:?}"))?`.
+/// with `?`. For the same reason, `?` converts it to `Box<dyn Error>`, but not to `Box<dyn Error + Send + Sync>` or `anyhow::Error`.
+/// For those, write `.map_err(|error| format!("{error:?}"))?` or `.map_err(|error| anyhow!("{error:?}"))?`.
 ///
 /// ```
 /// fn parse_port(text: String) -> rpcnet::Result<u16> {
@@ -164,6 +165,33 @@ impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for AppError {
     fn from(error: E) -> Self {
         let error = error.into();
         Self { message: error.to_string(), causes: Causes::of(&*error) }
+    }
+}
+
+impl From<AppError> for Box<dyn StdError> {
+    fn from(error: AppError) -> Self {
+        Box::new(BoxedAppError(error))
+    }
+}
+
+/// An [`AppError`] that implements [`std::error::Error`].
+struct BoxedAppError(AppError);
+
+impl StdError for BoxedAppError {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.0.causes.first()
+    }
+}
+
+impl fmt::Display for BoxedAppError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+impl fmt::Debug for BoxedAppError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
     }
 }
 

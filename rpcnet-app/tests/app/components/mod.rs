@@ -170,3 +170,39 @@ async fn a_component_with_only_a_server_or_only_a_task_runs_alone() {
         app.drain().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn the_error_of_a_component_converts_to_a_boxed_error_with_its_cause() {
+    async fn run() -> Result<(), Box<dyn std::error::Error>> {
+        #[derive(Debug, thiserror::Error)]
+        #[error("no database")]
+        struct NoDatabase(#[source] std::io::Error);
+
+        let app = app(&[]).bind().await?.component("orders", orders).await?;
+        let broken = async |_| Err(NoDatabase(std::io::Error::other("refused")).into());
+        app.component("payment", broken).await?.run().await?;
+        Ok(())
+    }
+
+    let error = run().await.unwrap_err();
+    assert_eq!(format!("{error}; {error:?}"), "no database; no database: refused");
+    assert_eq!(error.source().unwrap().to_string(), "refused");
+}
+
+#[tokio::test]
+async fn a_spawned_task_holds_references_to_an_app_and_its_parts_across_an_await() {
+    async fn hold<T>(reference: &T) -> &T {
+        tokio::task::yield_now().await;
+        reference
+    }
+
+    let task = tokio::spawn(async {
+        let settings = app(&[("RPCNET_LABEL", "shop")]);
+        hold(&settings).await;
+
+        let app = shop(settings).await.unwrap();
+        hold(app.server().unwrap()).await;
+        hold(&app).await.label()
+    });
+    assert_eq!(task.await.unwrap(), "shop");
+}

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use parking_lot::Mutex;
 use tower::{Layer, Service};
 
 use super::{
@@ -21,10 +22,13 @@ use crate::{
     },
 };
 
+type Wrapper = Box<dyn FnOnce(RouterService) -> RouterService + Send>;
+
 /// The layers of a server that is being built, from the outermost to the innermost.
 #[derive(Default)]
 pub(crate) struct Layers {
-    wrappers: Vec<Box<dyn FnOnce(RouterService) -> RouterService + Send>>,
+    /// Never locked. The mutex makes the server `Sync`, which a layer need not be.
+    wrappers: Vec<Mutex<Wrapper>>,
     /// Whether code of the user gets a [`Response`], whose public `payload` must then be whole.
     can_read_responses: bool,
 }
@@ -38,7 +42,8 @@ impl Layers {
         <L::Service as Service<ServerRequest>>::Error: Into<BoxError>,
         <L::Service as Service<ServerRequest>>::Future: Send + 'static,
     {
-        self.wrappers.push(Box::new(move |inner| RouterService::from_service(layer.layer(inner))));
+        self.wrappers
+            .push(Mutex::new(Box::new(move |inner| RouterService::from_service(layer.layer(inner)))));
         self.can_read_responses |= !hides_messages(std::any::type_name::<L::Service>());
     }
 
@@ -63,7 +68,10 @@ impl Layers {
 
         let calls = Arc::clone(keyed);
         Some(Arc::new(LayerStack {
-            service: self.wrappers.into_iter().rfold(RouterService::default(), |inner, layer| layer(inner)),
+            service: self
+                .wrappers
+                .into_iter()
+                .rfold(RouterService::default(), |inner, layer| layer.into_inner()(inner)),
             keyed: Arc::clone(keyed),
             identities: Arc::new(LayerIdentities::new(Arc::clone(&keyed.cache))),
             can_read_responses: self.can_read_responses,
