@@ -93,7 +93,7 @@ impl App {
     /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
     /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
-    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
+    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY` or `bearer_tokens`, it allows no calls |
     /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
     /// | `RPCNET_REPLAY_UNTIL_EXPIRY` | `false` | without a shared store, a shutdown also uses that time to [answer repeats](ServerBuilder::replay_until_expiry) of keyed calls |
@@ -242,7 +242,8 @@ impl AppBuilder {
         self
     }
 
-    /// Changes the settings of the HTTP port. [`bearer_tokens`](HttpServerBuilder::bearer_tokens) replaces the monitoring token.
+    /// Changes the settings of the HTTP port. Beside [`bearer_tokens`](HttpServerBuilder::bearer_tokens), the monitoring token still
+    /// reads the metrics and the page, but allows no calls.
     ///
     /// The port forwards no calls to other workers unless you set [`forwarded_services`](HttpServerBuilder::forwarded_services).
     /// **[`App::allow`] does not apply to forwarded calls**: restrict them with [`allow_calls`](HttpServerBuilder::allow_calls),
@@ -437,8 +438,12 @@ impl AppBuilder {
             })?;
         }
 
-        let http =
+        let mut http =
             self.http_settings.drain(..).try_fold(http, |http, configure| configure.into_inner()(http))?;
+        if let Some(token) = &self.environment.monitoring_token {
+            http.keep_read_only_token(MONITORING, token)?;
+        }
+
         if self.is_simulated {
             return Ok(http.build().await?);
         }
@@ -505,6 +510,7 @@ impl AppBuilder {
         }
 
         let node = self.node_settings.drain(..).fold(node, |node, configure| configure.into_inner()(node));
+        environment.warn_if_cluster_is_replaced(node.configured_cluster_name());
         if self.source.is_some() { node.without_gossip() } else { node }
     }
 

@@ -128,6 +128,16 @@ impl Environment {
         }
     }
 
+    pub(crate) fn warn_if_cluster_is_replaced(&self, cluster: &str) {
+        if let Some(ignored) = self.cluster_name.as_deref().filter(|name| *name != cluster) {
+            tracing::warn!(
+                cluster,
+                ignored,
+                "`with_node` has replaced RPCNET_CLUSTER; to change only other settings, call `with_config` instead of `config`"
+            );
+        }
+    }
+
     pub(crate) fn warn_about_mistakes(&self) {
         for (name, doubt) in &self.doubts {
             tracing::warn!("{name} {doubt}");

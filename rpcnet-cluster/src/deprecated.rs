@@ -111,6 +111,11 @@ impl ClusterMembershipBuilder {
     pub fn bind(self, address: impl fmt::Display) -> Self {
         self.bind_addr(address)
     }
+
+    #[deprecated(note = "use `with_config`, which keeps the name of the cluster and the quorum rule")]
+    pub fn config(self, config: MembershipConfig) -> Self {
+        self.with_config(|_| config)
+    }
 }
 
 #[doc(hidden)]

@@ -131,6 +131,18 @@ impl HttpServerBuilder {
         self
     }
 
+    /// Adds a token that allows no calls, unless [`bearer_tokens`](Self::bearer_tokens) has this name or this token. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn keep_read_only_token(&mut self, name: &'static str, token: &str) -> Result<(), HttpError> {
+        let Some(tokens) = &mut self.access.tokens else { return Ok(()) };
+
+        if tokens.caller(token).is_none() && tokens.callers().all(|caller| caller.as_str() != name) {
+            tokens.add(name, token)?;
+            self.access.read_only_token = Some(name);
+        }
+        Ok(())
+    }
+
     /// Accepts clients without a token or certificate from all hosts. **They can call methods**, even where RPC clients need a
     /// certificate, unless you also set [`allow_calls`](Self::allow_calls).
     pub fn allow_anonymous(mut self) -> Self {

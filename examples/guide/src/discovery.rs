@@ -57,10 +57,10 @@ async fn print_members(app: &App) {
 #[expect(dead_code, reason = "it reads the environment, which a test cannot set")]
 async fn tolerate_pauses() -> rpcnet::Result<App> {
     // ANCHOR: pause
-    use rpcnet_app::cluster::membership::MembershipConfig;
-
-    let config = MembershipConfig::new("rpcnet").acceptable_pause(Duration::from_secs(5));
-    let app = App::from_env()?.with_node(|node| node.config(config)).bind().await?;
+    let app = App::from_env()?
+        .with_node(|node| node.with_config(|config| config.acceptable_pause(Duration::from_secs(5))))
+        .bind()
+        .await?;
     // ANCHOR_END: pause
     Ok(app)
 }

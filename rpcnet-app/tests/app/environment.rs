@@ -1,6 +1,9 @@
 //! The environment variables.
 
-use rpcnet_app::App;
+use std::time::Duration;
+
+use rpcnet_app::{App, testkit::*};
+use rpcnet_cluster::{ClusterMembershipBuilder, membership::MembershipConfig};
 
 use crate::support::*;
 
@@ -274,4 +277,34 @@ async fn workers_and_callers_can_share_their_variables() {
 
     let error = app(&[vars[1], ("RPCNET_CLUSTER", "other")]).connect().await.unwrap_err();
     assert!(error.to_string().contains("RPCNET_RPC_SEEDS"), "{error}");
+}
+
+/// Returns the number of members that a node of the cluster `shop` sees, after a second one has started with this hook.
+async fn members_with(hook: fn(ClusterMembershipBuilder) -> ClusterMembershipBuilder) -> usize {
+    let cluster = TestCluster::new(1);
+    let app = |label| cluster.app(label).var("RPCNET_CLUSTER", "shop");
+
+    let first = app("first").start(|settings| settings.join()).await.unwrap();
+    app("second").start(|settings| settings.with_node(hook).join()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    first.node().visible_nodes().len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_the_failure_detection_keeps_the_name_of_the_cluster() {
+    let warnings = Warnings::capture();
+
+    let members =
+        members_with(|node| node.with_config(|config| config.acceptable_pause(Duration::from_secs(5))));
+    assert_eq!((members.await, warnings.text()), (2, String::new()));
+}
+
+/// Its running processes are in the cluster `rpcnet`, and an upgraded one must find them.
+#[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "programs of earlier releases call it")]
+async fn a_program_that_replaces_the_name_of_the_cluster_keeps_its_name_with_a_warning() {
+    let warnings = Warnings::capture();
+
+    assert_eq!(members_with(|node| node.config(MembershipConfig::new("rpcnet"))).await, 1);
+    assert_contains(warnings.text(), &["has replaced RPCNET_CLUSTER", "`with_config`"]);
 }

@@ -243,10 +243,16 @@ impl ClusterMembershipBuilder {
         .quorum(no_node)
     }
 
-    /// Sets all settings of the membership protocol. This replaces an earlier [`cluster_name`](Self::cluster_name) and
-    /// [`quorum`](Self::quorum).
-    pub fn config(mut self, config: MembershipConfig) -> Self {
-        self.config = config;
+    /// Changes settings of the membership protocol, and keeps the others, such as the [`cluster_name`](Self::cluster_name).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let node = rpcnet_cluster::ClusterMembership::builder()
+    ///     .cluster_name("shop")
+    ///     .with_config(|config| config.acceptable_pause(Duration::from_secs(5)));
+    /// ```
+    pub fn with_config(mut self, configure: impl FnOnce(MembershipConfig) -> MembershipConfig) -> Self {
+        self.config = configure(self.config);
         self
     }
 
