@@ -9,6 +9,7 @@ use std::{
 use futures_core::Stream;
 use rpcnet::{
     Address, Server, ServerBuilder,
+    layer::{BearerLayer, TokenError},
     schema::Schema,
     transport::Transport,
     workspace::{open_files, text::trim},
@@ -60,6 +61,7 @@ pub struct AppBuilder {
     environment: Environment,
     security: Option<Security>,
     balancer: Balancer,
+    token: Option<BearerLayer>,
     components: Components,
     /// The source of the workers, if it is not gossip.
     source: Option<Source>,
@@ -135,6 +137,7 @@ impl App {
             environment,
             security: security.map_err(StartError::Security)?,
             balancer: LoadBalancing::default().into(),
+            token: None,
             components: Components::default(),
             server_settings: Vec::new(),
             node_settings: Vec::new(),
@@ -166,6 +169,26 @@ impl AppBuilder {
     pub fn balancing(mut self, balancing: impl Into<Balancer>) -> Self {
         self.balancer = balancing.into();
         self
+    }
+
+    /// Sends a bearer token with each call of the client from [`connect`](Self::connect) or [`App::client`], and with its requests for
+    /// the list of workers. Workers check it with [`AuthorizeLayer::bearer`](rpcnet::layer::AuthorizeLayer::bearer).
+    ///
+    /// A call that has the metadata `authorization` keeps its own value. The HTTP port does not add the token to the calls that it
+    /// forwards. Use TLS, because the token is readable on a plain connection.
+    ///
+    /// ```no_run
+    /// # async fn example(token: &str) -> rpcnet::Result<()> {
+    /// let client = rpcnet_app::App::from_env()?.bearer_token(token)?.connect().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the token is empty, too long, or has characters other than letters, digits and `-._~+/=`.
+    pub fn bearer_token(mut self, token: &str) -> Result<Self, TokenError> {
+        self.token = Some(BearerLayer::new(token)?);
+        Ok(self)
     }
 
     /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum, also in its first five seconds.
@@ -354,9 +377,10 @@ impl AppBuilder {
         }
 
         let has_rpc_seeds = self.environment.rpc_seeds.is_some();
+        let token = self.token.clone();
         let registry = self.start_caller().remote_registry()?.connect().await;
 
-        registry.map(ResilientClient::new).map_err(|status| {
+        registry.map(|registry| new_client(registry, token)).map_err(|status| {
             let context = "RPCNET_RPC_SEEDS replaces RPCNET_SEEDS here";
             StartError::Connect(if has_rpc_seeds { status.with_context(context) } else { status })
         })
@@ -374,14 +398,16 @@ impl AppBuilder {
     ///
     /// Panics outside of a tokio runtime.
     pub fn connect_lazy(self) -> Result<ResilientClient, StartError> {
+        let token = self.token.clone();
         let mut caller = self.start_caller();
 
-        Ok(ResilientClient::new(match caller.source.take() {
+        let registry = match caller.source.take() {
             Some(source) => {
                 source.into_inner()(caller.node_builder().configured_transport(), caller.balancer)
             }
             None => caller.remote_registry()?.build(),
-        }))
+        };
+        Ok(new_client(registry, token))
     }
 
     fn start_caller(self) -> Self {
@@ -394,7 +420,7 @@ impl AppBuilder {
         let node = self.node_builder();
 
         let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
-        let seeds = seeds.cluster_name(node.configured_cluster_name());
+        let seeds = seeds.cluster_name(node.configured_cluster_name()).with_token(self.token);
         Ok(seeds.transport(node.configured_transport()).balancing(self.balancer))
     }
 
@@ -521,10 +547,11 @@ impl AppBuilder {
         http: HttpServer,
     ) -> Result<App, StartError> {
         self.environment.warn_about_unused_seeds();
-        let client = ResilientClient::new(match self.source {
+        let registry = match self.source {
             Some(source) => source.into_inner()(node.call_transport(), self.balancer),
             None => WorkerRegistry::new(&node, self.balancer),
-        });
+        };
+        let client = new_client(registry, self.token);
         http.set_client(&client);
 
         self.node.get_or_init(|| node.clone());
@@ -542,6 +569,12 @@ impl fmt::Debug for AppBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AppBuilder").field("security", &self.security).finish_non_exhaustive()
     }
+}
+
+fn new_client(registry: WorkerRegistry, token: Option<BearerLayer>) -> ResilientClient {
+    let mut client = ResilientClient::new(registry);
+    client.set_token(token);
+    client
 }
 
 /// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.

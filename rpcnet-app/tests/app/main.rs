@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
 mod access;
+mod bearer_tokens;
 mod callers;
 mod certificates;
 mod components;

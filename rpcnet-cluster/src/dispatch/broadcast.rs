@@ -28,7 +28,7 @@ const CONCURRENCY_MAX_DEFAULT: usize = 64;
 #[must_use = "a broadcast starts when it is awaited"]
 pub struct Broadcast<'a, F> {
     shared: &'a ClientShared,
-    options: &'a CallOptions,
+    options: CallOptions,
     ready_timeout: Duration,
     selector: Selector,
     timeout: Option<Duration>,
@@ -39,7 +39,7 @@ pub struct Broadcast<'a, F> {
 impl<'a, F> Broadcast<'a, F> {
     pub(super) fn new(
         shared: &'a ClientShared,
-        options: &'a CallOptions,
+        options: CallOptions,
         ready_timeout: Duration,
         selector: Selector,
         call: F,
@@ -79,14 +79,14 @@ where
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let deadline = Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, self.options));
+            let deadline = Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, &self.options));
             let mut workers =
                 wait_for_workers(self.shared, self.ready_timeout, &self.selector, deadline.get()).await;
             // Healthy workers first: unresponsive ones can occupy all concurrent calls until the deadline.
             workers.sort_by_cached_key(Worker::is_degraded);
             let run = BroadcastRun {
                 call: Mutex::new(self.call),
-                options: self.options.clone(),
+                options: self.options,
                 deadline,
                 called_processes: Mutex::default(),
             };

@@ -8,8 +8,9 @@ use std::{
 use bytes::Bytes;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Identity, MethodLayout, Request, Response, ServerHandle, Status,
+    layer::BearerLayer,
     metrics::CallTimer,
-    workspace::{Codecs, Destination, SentRequests},
+    workspace::{Codecs, Destination, SentRequests, warning_due},
 };
 use tokio::time::Instant;
 
@@ -167,6 +168,8 @@ pub struct ResilientClient {
     policy: CallPolicy,
     report_callback: Option<ReportCallback>,
     own_server: Arc<OwnServer>,
+    /// It is not in `options`, because the metadata of a call replaces theirs, and `Debug` prints it.
+    token: Option<BearerLayer>,
 }
 
 impl ResilientClient {
@@ -190,7 +193,14 @@ impl ResilientClient {
     pub fn new(registry: WorkerRegistry) -> Self {
         let shared = ClientShared::new(registry, None, Arc::new(Methods::new(Resilience::default())));
         let (options, policy) = (CallOptions::new(), Self::POLICY_DEFAULT);
-        Self { shared: Arc::new(shared), options, policy, report_callback: None, own_server: Arc::default() }
+        Self {
+            shared: Arc::new(shared),
+            options,
+            policy,
+            report_callback: None,
+            own_server: Arc::default(),
+            token: None,
+        }
     }
 
     /// Returns a client for the workers whose tags match `selector`, for example `role=worker,zone in (eu-1, eu-2)`. See
@@ -288,8 +298,14 @@ impl ResilientClient {
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_budgets(&self) -> Self {
-        // New HTTP calls must not reach a draining server.
-        Self { own_server: Arc::default(), ..self.resilience(self.shared.methods.settings) }
+        // New HTTP calls must not reach a draining server, nor get the permissions of the token.
+        Self { own_server: Arc::default(), token: None, ..self.resilience(self.shared.methods.settings) }
+    }
+
+    /// Adds a token to each call. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn set_token(&mut self, token: Option<BearerLayer>) {
+        self.token = token;
     }
 
     /// Returns whether the node is a worker of the registry, and matches the selector. For `rpcnet-http`.
@@ -425,7 +441,13 @@ impl ResilientClient {
         F: FnMut(Worker) -> Fut,
         Fut: Future<Output = Result<T, CallError<E>>>,
     {
-        Ok(Broadcast::new(&self.shared, &self.options, self.policy.ready_timeout, selector.parse()?, call))
+        Ok(Broadcast::new(
+            &self.shared,
+            self.complete(CallOptions::new()),
+            self.policy.ready_timeout,
+            selector.parse()?,
+            call,
+        ))
     }
 
     /// Lets this client, and those that are derived from it, call the server of this process during its drain. For `rpcnet-app`.
@@ -466,7 +488,7 @@ impl ResilientClient {
     /// Returns a reader with the credentials of this client. For `rpcnet-http`.
     #[doc(hidden)]
     pub fn status_reader(&self) -> StatusReader {
-        StatusReader::new(self.shared.registry.clone(), self.options.clone())
+        StatusReader::new(self.shared.registry.clone(), self.complete(CallOptions::new()))
     }
 
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
@@ -494,7 +516,7 @@ impl ResilientClient {
     /// Runs a call of a worker that is starting or draining.
     async fn run_with_own_server(&self, mut request: Request) -> Result<Response, Status> {
         let (shared, own_server) = (&*self.shared, &*self.own_server);
-        request.options = std::mem::take(&mut request.options).or(&self.options);
+        request.options = self.complete(std::mem::take(&mut request.options));
 
         if let Some(server) = own_server.only_worker(shared, &request) {
             return own_server.invoke_draining(shared, server, request).await;
@@ -523,8 +545,22 @@ impl ResilientClient {
     /// Creates a call with the options of this client.
     #[inline]
     fn new_call<'a>(&'a self, request: &'a mut Request, now: Instant, is_reported: bool) -> Driver<'a> {
-        request.options = std::mem::take(&mut request.options).or(&self.options);
+        request.options = self.complete(std::mem::take(&mut request.options));
         Driver::new(&self.shared, request, now, &self.policy, is_reported)
+    }
+
+    /// Adds the options and the token of this client to those of a call.
+    #[inline]
+    fn complete(&self, options: CallOptions) -> CallOptions {
+        let mut options = options.or(&self.options);
+
+        if let Some(token) = &self.token
+            && let Err(error) = token.add_token(&mut options)
+            && let Some(suppressed) = warning_due("call without token", "")
+        {
+            tracing::warn!(%error, suppressed, "sending a call without its bearer token");
+        }
+        options
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {

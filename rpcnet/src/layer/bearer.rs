@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::{AuthorizeLayer, BoxError, ClientRequest, ResponseFuture};
 use crate::{
     base::{Executed, InvalidMetadata, Metadata, Reason, Status, text},
-    call::{ExecutionTracker, Response},
+    call::{CallOptions, ExecutionTracker, Response},
     transport::Identity,
 };
 
@@ -109,6 +109,27 @@ impl BearerLayer {
         let metadata = Metadata::new().with(AUTHORIZATION_KEY, &format!("{BEARER_SCHEME} {token}"));
         Ok(Self { metadata: Arc::new(metadata.map_err(TokenError::TooLong)?) })
     }
+
+    /// Adds the token to the options of a call, unless they have one. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn add_token(&self, options: &mut CallOptions) -> Result<(), Status> {
+        let metadata = match options.get_metadata() {
+            Some(metadata) if metadata.get(AUTHORIZATION_KEY).is_some() => return Ok(()),
+            Some(metadata) if !metadata.is_empty() => {
+                let token = self.metadata.get(AUTHORIZATION_KEY).unwrap_or_default();
+                Arc::new(metadata.clone().with(AUTHORIZATION_KEY, token).map_err(full_metadata_error)?)
+            }
+            _ => Arc::clone(&self.metadata),
+        };
+
+        options.set_metadata(metadata);
+        Ok(())
+    }
+}
+
+fn full_metadata_error(error: InvalidMetadata) -> Status {
+    let message = format!("cannot add the bearer token to the metadata of the call: {error}");
+    Status::new(Reason::MessageTooLarge, Executed::No, message).caused_by(error)
 }
 
 impl<S> Layer<S> for BearerLayer {
@@ -132,22 +153,6 @@ pub struct Bearer<S> {
     layer: BearerLayer,
 }
 
-impl<S> Bearer<S> {
-    fn attach_token(&self, request: &mut ClientRequest) -> Result<(), InvalidMetadata> {
-        let token = &self.layer.metadata;
-        match request.request.options.get_metadata() {
-            Some(metadata) if metadata.get(AUTHORIZATION_KEY).is_some() => Ok(()),
-            Some(metadata) if !metadata.is_empty() => request
-                .metadata_mut()
-                .insert(AUTHORIZATION_KEY, token.get(AUTHORIZATION_KEY).unwrap_or_default()),
-            _ => {
-                request.options_mut().set_metadata(Arc::clone(token));
-                Ok(())
-            }
-        }
-    }
-}
-
 impl<S> Service<ClientRequest> for Bearer<S>
 where
     S: Service<ClientRequest, Response = Response>,
@@ -163,9 +168,7 @@ where
     }
 
     fn call(&mut self, mut request: ClientRequest) -> ResponseFuture {
-        if let Err(error) = self.attach_token(&mut request) {
-            let message = format!("cannot add the bearer token to the metadata of the call: {error}");
-            let status = Status::new(Reason::MessageTooLarge, Executed::No, message).caused_by(error);
+        if let Err(status) = self.layer.add_token(request.options_mut()) {
             return Box::pin(std::future::ready(Err(request.tracker.with_method_name(status))));
         }
         let tracker = request.tracker.clone();

@@ -1,10 +1,6 @@
 //! A service that accepts only calls with a token.
 
-use rpcnet::{
-    Code,
-    layer::{AuthorizeLayer, BearerLayer},
-    prelude::*,
-};
+use rpcnet::{Code, layer::AuthorizeLayer, prelude::*};
 use rpcnet_app::App;
 
 use super::when_ready;
@@ -33,17 +29,17 @@ async fn only_calls_with_a_valid_token_run() -> rpcnet::Result<()> {
     let layer = AuthorizeLayer::bearer(tokens)?;
     let app = settings.with_server(|server| server.layer(layer)).bind().await?;
     // ANCHOR_END: server
-    let settings = App::from_vars([("RPCNET_SEEDS", app.node().local_addr().to_string())])?;
+    let address = app.server().ok_or("no server")?.local_addr();
+    let settings = App::from_vars([("RPCNET_SEEDS", address.to_string())])?;
     tokio::spawn(app.service(OrdersServer::new(OrderService)).run_until(std::future::pending()));
 
     let token = "new-token";
     // ANCHOR: client
-    let app = settings.join().await?;
-    let orders = OrdersClient::new(app.client().layer(BearerLayer::new(token)?));
+    let orders = OrdersClient::new(settings.bearer_token(token)?.connect().await?);
     // ANCHOR_END: client
     assert_eq!(when_ready(async || orders.count().await).await, 3);
 
-    let without_token = OrdersClient::new(app.client());
+    let without_token = OrdersClient::connect(address).await?;
     let error = without_token.count().await.unwrap_err();
     assert_eq!((error.code(), error.executed()), (Some(Code::Unauthenticated), Executed::No));
     Ok(())

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rpcnet::{
     Address, CallOptions, Channel, Codec, Executed, Identity, Metadata, Reason, Status, Streaming,
-    transport::Transport, workspace::ResumeMark,
+    layer::BearerLayer, transport::Transport, workspace::ResumeMark,
 };
 use tokio::time::{Instant, timeout};
 
@@ -44,6 +44,7 @@ impl From<SocketAddr> for Candidate {
 pub(super) struct FeedAccess {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) cluster_name: Option<String>,
+    pub(super) token: Option<BearerLayer>,
     pub(super) resolver: Arc<dyn Resolver>,
 }
 
@@ -63,7 +64,11 @@ impl FeedAccess {
             Channel::builder(&node.address).transport(transport).skip_starting_server().connect_lazy();
 
         // With the mark, the channel leaves a silent node early. A deployment can replace all known workers before the keepalive ends.
-        let options = CallOptions::new().metadata(metadata).resume_mark(ResumeMark::start());
+        let mut options = CallOptions::new().metadata(metadata).resume_mark(ResumeMark::start());
+        if let Some(token) = &self.token {
+            token.add_token(&mut options)?;
+        }
+
         let feed = RegistryFeedClient::new(channel.clone()).with(options);
         let stream = feed.follow().await.map_err(|error| {
             let message =

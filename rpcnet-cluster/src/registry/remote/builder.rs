@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rpcnet::{
     Address, Reason, Status,
+    layer::BearerLayer,
     transport::{Tcp, Transport},
     workspace::{Sentence, text::split_list},
 };
@@ -43,7 +44,8 @@ impl RemoteRegistryBuilder {
     pub(in crate::registry) fn new(addresses: Vec<Address>) -> Self {
         let addresses = addresses.into_iter().flat_map(split_address_list).collect();
         let transport = Arc::new(Tcp::loopback());
-        let access = FeedAccess { transport, cluster_name: None, resolver: Arc::new(SystemResolver) };
+        let access =
+            FeedAccess { transport, cluster_name: None, token: None, resolver: Arc::new(SystemResolver) };
         Self { addresses, follows_workers: false, access, balancer: Balancer::default() }
     }
 
@@ -59,6 +61,13 @@ impl RemoteRegistryBuilder {
     /// 0.2.1 and earlier do not check it.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.access.cluster_name = Some(name.into());
+        self
+    }
+
+    /// Sends a token with each request for the list of workers. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn with_token(mut self, token: Option<BearerLayer>) -> Self {
+        self.access.token = token;
         self
     }
 

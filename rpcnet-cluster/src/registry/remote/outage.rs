@@ -64,9 +64,9 @@ pub(super) fn advice_for_rejection(error: &Status) -> Option<&'static str> {
             "It serves no list of workers: it runs RpcNet 0.2.1 or earlier, has no gossip, is no `App`, or is a gossip port. Use \
              the RPC address of an upgraded worker, or join the cluster. For workers without gossip, set RPCNET_WORKERS instead",
         ),
-        Reason::PermissionDenied | Reason::Unauthenticated => {
-            Some("An `App` shows its list to the callers that may call `rpcnet/feed`")
-        }
+        Reason::PermissionDenied | Reason::Unauthenticated => Some(
+            "An `App` shows its list to the callers that may call `rpcnet/feed`. If it requires a token, set `bearer_token`",
+        ),
         _ if Sentence::OtherCluster.is_in(error) => {
             Some("Correct the address, or the name of the cluster: for an `App`, RPCNET_CLUSTER")
         }
