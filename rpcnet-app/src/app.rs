@@ -70,7 +70,8 @@ impl App {
     /// Returns the client for the workers of the cluster, including this one. Each call goes to a worker with its service.
     ///
     /// Its methods set selectors, retries and hedging. During the shutdown, it calls the app's own server if no other worker has the
-    /// service, so that accepted calls can finish. Such a call has one attempt and no report.
+    /// service, so that accepted calls can finish. So do [components](Self::component) at their start. Such a call has one attempt and no
+    /// report.
     pub fn client(&self) -> ResilientClient {
         self.components.handle_client_taken();
         self.parts.client.clone()
@@ -120,7 +121,14 @@ impl App {
     }
 
     /// Adds a part of the program that can also run in a process of its own. `wire` adds its services, rules and jobs. It is skipped if
-    /// [`components`](crate::AppBuilder::components) has selected only other names.
+    /// [`components`](crate::AppBuilder::components) has selected only other names. A component needs no service.
+    ///
+    /// Each component starts when its own [checks](Self::ready_when) have passed, and those outside of any component. Its tasks then run,
+    /// and the other components of the process can call it. The worker gets calls from outside when all have started. Until then, a
+    /// call waits up to 10 s for its service instead of 2 s. **`wire` itself cannot call this process**: load data in a [job](Self::job).
+    ///
+    /// At the shutdown, a job can still call other components. The jobs of those that have taken the [client](Self::client) stop first:
+    /// those without a service, and then the others from the last to the first. A component gets no calls after its jobs have got `stop`.
     ///
     /// ```no_run
     /// # use rpcnet_app::prelude::*;
@@ -250,7 +258,8 @@ impl App {
         self
     }
 
-    /// Adds a readiness check. The app gets no calls, and starts no tasks and servers, until all its checks have passed.
+    /// Adds a readiness check. The app gets no calls, and starts no tasks and servers, until all its checks have passed. The checks of
+    /// one [component](Self::component) do not delay the tasks of another one, nor its calls within the process.
     ///
     /// It then repeats them each second, and is [not ready](ClusterMembership::set_not_ready) while one fails, panics or takes longer
     /// than 2 s. The reason consists of `name` and the error. **`/readyz` shows it without credentials**, and each new one is sent to
@@ -276,7 +285,8 @@ impl App {
     ///
     /// # Errors
     ///
-    /// Returns an error before it serves if the worker has no service, or if a service, an access rule or its slots are invalid.
+    /// Returns an error before it serves if the worker has neither a service nor a component, or if a service, an access rule or its slots
+    /// are invalid.
     /// Returns an error after the shutdown if a [job](Self::job) or a [server](Self::serve) has failed.
     pub async fn run(mut self) -> Result<DrainReport, StartError> {
         let signals = self.signals.take().map_or_else(|| Signals::install(self.node()), Ok);

@@ -1,7 +1,9 @@
-//! The running jobs and tasks of all components, and the order in which the jobs stop.
+//! The running checks, jobs and tasks of all components, and the order in which the jobs stop.
 
-use std::{mem::take, time::Duration};
+use std::{convert::Infallible, mem::take, time::Duration};
 
+use rpcnet::transport::BoxFuture;
+use rpcnet_cluster::ClusterMembership;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -60,6 +62,17 @@ impl Jobs {
         }
         RunningJobs::join_all(self.jobs, deadline).await
     }
+}
+
+/// Returns the results of the checks, and the future that runs them.
+pub(crate) fn start_checks(
+    node: &ClusterMembership,
+    components: &mut Components,
+) -> (Readiness, BoxFuture<'static, Infallible>) {
+    let readiness = Readiness::new(node, components.running.iter().map(|component| component.parent));
+    let checks = components.running.iter_mut().map(|component| take(&mut component.checks)).collect();
+
+    (readiness.clone(), Box::pin(async move { readiness.run(checks).await }))
 }
 
 /// Spawns the tasks of the components. Each one waits until its component has started. Returns those of the program too.

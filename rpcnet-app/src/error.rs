@@ -49,7 +49,7 @@ pub enum StartError {
         /// The error that a client would get.
         cause: String,
     },
-    /// The worker has no service.
+    /// The worker has neither a service nor a component.
     #[error(
         "this worker has no service; add one with `service`, or use `join` instead of `bind` if it only calls others"
     )]

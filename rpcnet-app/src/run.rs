@@ -11,7 +11,7 @@
 //!
 //! A component whose checks have passed does not wait for the other ones: its tasks start, and this process can call its services.
 
-use std::{convert::Infallible, future::pending, mem::take, pin::pin, time::Duration};
+use std::{convert::Infallible, future::pending, pin::pin, time::Duration};
 
 use rpcnet::{DrainReport, ServerHandle};
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
@@ -23,7 +23,7 @@ use tokio::{
 use tracing::{info, warn};
 
 use crate::{
-    background::{Jobs, start_tasks},
+    background::{Jobs, start_checks, start_tasks},
     components::Components,
     error::StartError,
     jobs::{Job, RunningJobs},
@@ -78,57 +78,33 @@ impl Parts {
         servers: Vec<Job>,
         stop: impl Future<Output = Stop>,
     ) -> Result<DrainReport, StartError> {
-        let readiness =
-            Readiness::new(&self.node, components.running.iter().map(|component| component.parent));
-        let checks = components.running.iter_mut().map(|component| take(&mut component.checks));
-        let mut checks = Box::pin(readiness.run(checks.collect()));
-
-        // Only components need the server before the worker is ready.
-        let owners = components.owners();
-        let start =
-            |worker: Worker, client| worker.start(&self.node, &self.http, client, (&readiness, &owners));
-        let (early, late) = if components.are_used() { (worker, None) } else { (None, worker) };
-        let (mut started, own) = early.map(|worker| start(worker, Some(&self.client))).unzip();
-        let own = own.flatten();
+        let (readiness, mut checks) = start_checks(&self.node, &mut components);
+        let worker =
+            worker.map(|worker| worker.start(&self.node, &self.http, &self.client, &readiness, &components));
+        let (mut worker, own) = worker.map_or((None, None), |(worker, own)| (Some(worker), own));
 
         let failure = Failure::new(None);
         let jobs = Jobs::start(&mut components, recorder(&failure));
         let (component_tasks, tasks) = start_tasks(&mut components, &readiness);
 
         let mut stop = pin!(stop_or_failure(stop, &failure));
-        let is_ready = tokio::select! {
-            biased;
-            never = &mut checks => match never {},
-            () = readiness.all_started() => true,
-            _ = &mut stop => false,
-            never = self.serve_components(started.as_mut().zip(own.as_ref()), &readiness) => match never {},
-        };
+        let starting = self.wait_until_ready(worker.as_mut(), own.as_ref(), &readiness, &mut stop);
+        let is_ready = beside(&mut checks, starting).await;
         self.http.set_starting(!is_ready);
-        if let Some(own) = &own {
-            own.allow_started(&readiness);
-        }
 
-        let (report, deadline) = if is_ready {
-            let stop = async {
-                tokio::select! {
-                    biased;
-                    stop = stop => stop,
-                    never = checks => match never {},
-                }
-            };
-            let work = Foreground { servers, tasks, component_tasks, own: own.as_ref() };
-
-            match started.or_else(|| late.map(|worker| start(worker, None).0)) {
-                Some(worker) => {
-                    let serve = |server| self.serve(Some(server), work, stop, &failure);
-                    Box::pin(worker.serve_during(serve)).await
-                }
-                None => Box::pin(self.serve(None, work, stop, &failure)).await,
+        let work = Foreground { servers, tasks, component_tasks, own: own.as_ref() };
+        let stop = beside(checks, stop);
+        let (report, deadline) = match worker {
+            _ if !is_ready => {
+                drop(stop);
+                work.component_tasks.cancel().await;
+                (DrainReport::default(), Instant::now() + self.drain_timeout)
             }
-        } else {
-            drop(checks);
-            component_tasks.cancel().await;
-            (DrainReport::default(), Instant::now() + self.drain_timeout)
+            Some(worker) => {
+                let serve = |server| self.serve(Some(server), work, stop, &failure);
+                Box::pin(worker.serve_during(serve)).await
+            }
+            None => Box::pin(self.serve(None, work, stop, &failure)).await,
         };
 
         let (joined, ()) = tokio::join!(stop_jobs(jobs, own, deadline + JOB_GRACE), self.close());
@@ -146,21 +122,32 @@ impl Parts {
         self.http.shutdown(HTTP_GRACE).await;
     }
 
-    /// Lets the components that have started serve this process, while the future is polled.
-    async fn serve_components(
+    /// Lets the components that have started serve this process, until all have. Returns false if `stop` completes first.
+    async fn wait_until_ready(
         &self,
-        worker: Option<(&mut StartedWorker<'_>, &OwnServices)>,
+        worker: Option<&mut StartedWorker<'_>>,
+        own: Option<&OwnServices>,
         readiness: &Readiness,
-    ) -> Infallible {
-        let Some((worker, own)) = worker else { return pending().await };
+        stop: impl Future<Output = Stop>,
+    ) -> bool {
+        let serve_components = async {
+            let Some((worker, own)) = worker.zip(own) else { return pending().await };
 
-        // Other workers can have the services, and the records of their request ids.
-        let _ = timeout(JOIN_GRACE, self.node.joined()).await;
-        tokio::select! {
+            // Other workers can have the services, and the records of their request ids.
+            let _ = timeout(JOIN_GRACE, self.node.joined()).await;
+            beside(readiness.follow(|| own.allow_started(readiness)), worker.run_closed()).await
+        };
+        let is_ready = tokio::select! {
             biased;
-            never = readiness.follow(|| own.allow_started(readiness)) => never,
-            never = worker.run_closed() => never,
+            () = readiness.all_started() => true,
+            _ = stop => false,
+            never = serve_components => match never {},
+        };
+
+        if let Some(own) = own {
+            own.allow_started(readiness);
         }
+        is_ready
     }
 
     /// Runs the servers and tasks of the program until `stop`, and drains. Also returns the deadline of the drain.
@@ -263,6 +250,15 @@ impl Parts {
         if let Err(cause) = joined {
             warn!("{cause}");
         }
+    }
+}
+
+/// Polls `endless` until `future` completes.
+async fn beside<T>(endless: impl Future<Output = Infallible>, future: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        never = endless => match never {},
+        output = future => output,
     }
 }
 

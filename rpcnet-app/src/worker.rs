@@ -13,7 +13,11 @@ use rpcnet_http::HttpServer;
 use tokio::{sync::oneshot, time::Instant};
 use tracing::{info, warn};
 
-use crate::{components::Owners, error::StartError, readiness::Readiness};
+use crate::{
+    components::{Components, Owners},
+    error::StartError,
+    readiness::Readiness,
+};
 
 /// The parts that only an app with a server has.
 #[derive(Debug)]
@@ -121,28 +125,34 @@ impl Worker {
         Ok(())
     }
 
-    /// Starts the server without opening its port. With `client`, also lets the components call it.
+    /// Completes the server without opening its port. Components can call it before that.
     pub(crate) fn start<'a>(
         self,
         node: &'a ClusterMembership,
         http: &'a HttpServer,
-        client: Option<&ResilientClient>,
-        (readiness, owners): (&Readiness, &Owners),
+        client: &ResilientClient,
+        readiness: &Readiness,
+        components: &Components,
     ) -> (StartedWorker<'a>, Option<OwnServices>) {
-        self.complete_settings(node, http, readiness, owners);
+        let owners = components.owners();
+        self.complete_settings(node, http, readiness, &owners);
+
         let Self { server, shares_records, _membership, .. } = self;
         let (handle, services, address) = (server.handle(), server.service_names(), server.local_addr());
-
         let announce = node.announce_services(&server);
         let (opener, opened) = oneshot::channel();
-        let (port, serving) = server.serve_after(async { drop(opened.await) });
 
-        let own = client.zip(node.visible_node(node.local_node_id())).map(|(client, own_node)| {
-            let state =
-                Arc::new(OwnComponents::new(port.calls(), own_node, shares_records, services.clone()));
-            client.use_own_components(Arc::clone(&state), node.call_identity());
-            OwnServices { state, owners: owners.clone(), handle: handle.clone(), _port: port }
-        });
+        let (serving, own): (BoxFuture<'static, ()>, _) = match node.visible_node(node.local_node_id()) {
+            Some(own_node) if components.are_used() => {
+                let (port, serving) = server.serve_after(async { drop(opened.await) });
+                let state =
+                    Arc::new(OwnComponents::new(port.calls(), own_node, shares_records, services.clone()));
+
+                client.use_own_components(Arc::clone(&state), node.call_identity());
+                (Box::pin(serving), Some(OwnServices { state, owners, handle: handle.clone(), _port: port }))
+            }
+            _ => (Box::pin(server.serve()), None),
+        };
 
         let open = async move {
             // In this order, no client sees a worker that accepts calls and has not announced its services.
@@ -158,7 +168,7 @@ impl Worker {
             );
             let _ = opener.send(());
         };
-        (StartedWorker { handle, serving: Box::pin(serving), open: Box::pin(open), _membership }, own)
+        (StartedWorker { handle, serving, open: Box::pin(open), _membership }, own)
     }
 
     fn complete_settings(
@@ -189,7 +199,8 @@ impl Worker {
 }
 
 impl StartedWorker<'_> {
-    /// Continues the durable requests of the components that are ready, while the future is polled.
+    /// Continues the durable requests of the components that are ready, while the future is polled. Only for a worker with
+    /// [`OwnServices`]: any other one opens its port at the first poll.
     pub(crate) async fn run_closed(&mut self) -> Infallible {
         // The server cannot stop before its port has opened.
         self.serving.as_mut().await;

@@ -13,6 +13,7 @@ mod broken_workers;
 mod builders;
 mod callers;
 mod changing;
+mod components;
 mod context;
 mod deadlines;
 mod deploy;

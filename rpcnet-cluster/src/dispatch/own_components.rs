@@ -161,7 +161,10 @@ impl OwnComponents {
             }
         };
 
-        if let Some(deadline) = deadline {
+        // The error of a call that has not waited must still name its own timeout.
+        if let Some(deadline) = deadline
+            && started_at.elapsed() >= Duration::from_millis(1)
+        {
             request.options = std::mem::take(&mut request.options).timeout(deadline - Instant::now());
         }
         Ok(target)

@@ -48,7 +48,7 @@ type OpenConnection = (Arc<PeerInfo>, Arc<dyn ReadUsage>);
 
 /// The connections of a server, by their numbers.
 #[derive(Debug)]
-pub(super) struct OpenConnections {
+pub(crate) struct OpenConnections {
     max: usize,
     open: Mutex<BTreeMap<u64, OpenConnection>>,
 }

@@ -139,7 +139,7 @@ async fn a_worker_whose_component_fails_leaves_the_cluster() {
 #[tokio::test(start_paused = true)]
 async fn a_component_with_only_a_server_or_only_a_task_runs_alone() {
     async fn wire(settings: AppBuilder, log: Log) -> rpcnet::Result<App> {
-        let app = shop(settings).await?;
+        let app = shop(settings).await?.allow("*", ["worker"]);
         let (inventory, by_task) = (InventoryClient::new(app.client()), Arc::clone(&log));
 
         let front = |stop| async move {
@@ -158,7 +158,10 @@ async fn a_component_with_only_a_server_or_only_a_task_runs_alone() {
     let (cluster, log, warnings) = (test_cluster(), Log::default(), Warnings::capture());
     let mut apps = Vec::new();
     for name in ["inventory", "front", "report"] {
-        let app = cluster.app(name).start(|settings| wire(settings.components([name]), Arc::clone(&log)));
+        let app = cluster
+            .app(name)
+            .identity("worker")
+            .start(|settings| wire(settings.components([name]), Arc::clone(&log)));
         apps.push(app.await.unwrap());
     }
 

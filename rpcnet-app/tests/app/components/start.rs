@@ -282,3 +282,19 @@ async fn durable_requests_follow_the_checks_of_their_own_component() {
         assert_eq!(runs.lock().len(), count, "{failing}, has started: {has_started}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_component_follows_the_timeouts_of_the_call() {
+    let shop = test_cluster().app("shop").spawn(async |settings: AppBuilder| {
+        let catalog = |app: App| load_for(app.service(InventoryServer::new(Stock(3))), 5 * SECOND);
+        add(settings.bind().await?, "catalog", catalog).await
+    });
+    let shop = shop.unwrap();
+    sleep(SECOND).await;
+
+    let client = shop.client();
+    for impatient in [client.ready_timeout(SECOND), client.with(CallOptions::new().timeout(SECOND))] {
+        assert_contains(InventoryClient::new(impatient).count().await.unwrap_err(), &["waiting for 1s"]);
+    }
+    assert_eq!(InventoryClient::new(client).count().await.unwrap(), 3);
+}

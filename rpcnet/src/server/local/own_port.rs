@@ -25,7 +25,7 @@ pub struct OwnPort {
 pub struct OwnCalls(Arc<LocalCalls>);
 
 impl OwnPort {
-    pub(in crate::server) fn new(dispatcher: &Arc<RequestDispatcher>) -> Self {
+    pub(crate) fn new(dispatcher: &Arc<RequestDispatcher>) -> Self {
         let grace = watch::Sender::new(None);
         let notice = DrainNotice { grace: grace.subscribe(), resumable_calls: watch::Sender::new(()) };
 
