@@ -11,7 +11,7 @@ use crate::{
     discovery,
     error::StartError,
     jobs::Job,
-    run::{Background, Parts, Stop, leave},
+    run::{Parts, Stop, leave},
     signals::{self, Signals},
     worker::Worker,
 };
@@ -38,7 +38,7 @@ pub struct App {
     slots: Vec<(String, usize, Vec<String>)>,
     /// The patterns of `without_automatic_limit`.
     unlimited: Vec<String>,
-    background: Background,
+    servers: Vec<Job>,
     /// `Some` if the app has handled signals since its start.
     signals: Option<Signals>,
     /// The first error of `service`.
@@ -49,9 +49,11 @@ impl App {
     pub(crate) fn new(
         worker: Option<Worker>,
         parts: Parts,
-        components: Components,
+        mut components: Components,
         signals: Option<Signals>,
     ) -> Self {
+        components.add_services(worker.iter().flat_map(|worker| worker.server.service_names()));
+
         Self {
             worker,
             parts,
@@ -59,7 +61,7 @@ impl App {
             access_rules: Vec::new(),
             slots: Vec::new(),
             unlimited: Vec::new(),
-            background: Background::default(),
+            servers: Vec::new(),
             signals,
             error: None,
         }
@@ -68,8 +70,10 @@ impl App {
     /// Returns the client for the workers of the cluster, including this one. Each call goes to a worker with its service.
     ///
     /// Its methods set selectors, retries and hedging. During the shutdown, it calls the app's own server if no other worker has the
-    /// service, so that accepted calls can finish. Such a call has one attempt and no report.
+    /// service, so that accepted calls can finish. So do [components](Self::component) at their start. Such a call has one attempt and no
+    /// report.
     pub fn client(&self) -> ResilientClient {
+        self.components.handle_client_taken();
         self.parts.client.clone()
     }
 
@@ -103,17 +107,28 @@ impl App {
     /// Adds a service: the type `XServer` that `#[rpc_trait]` generates for a trait `X`. [`run`](Self::run) returns the error if
     /// the server already has one of its methods.
     pub fn service(mut self, service: impl Service) -> Self {
-        let result = match &mut self.worker {
-            Some(worker) => worker.server.service(service).map_err(StartError::Server),
-            None => Err(StartError::NoServer),
+        let Some(Worker { server, .. }) = &mut self.worker else {
+            self.error.get_or_insert(StartError::NoServer);
+            return self;
         };
 
-        self.error = self.error.or(result.err());
+        let earlier = server.service_names();
+        if let Err(error) = server.service(service) {
+            self.error.get_or_insert(StartError::Server(error));
+        }
+        self.components.add_services(server.service_names().difference(&earlier).cloned());
         self
     }
 
     /// Adds a part of the program that can also run in a process of its own. `wire` adds its services, rules and jobs. It is skipped if
-    /// [`components`](crate::AppBuilder::components) has selected only other names.
+    /// [`components`](crate::AppBuilder::components) has selected only other names. A component needs no service.
+    ///
+    /// Each component starts when its own [checks](Self::ready_when) have passed, and those outside of any component. Its tasks then run,
+    /// and the other components of the process can call it. The worker gets calls from outside when all have started. Until then, a
+    /// call waits up to 10 s for its service instead of 2 s. **`wire` itself cannot call this process**: load data in a [job](Self::job).
+    ///
+    /// At the shutdown, a job can still call other components. The jobs of those that have taken the [client](Self::client) stop first:
+    /// those without a service, and then the others from the last to the first. A component gets no calls after its jobs have got `stop`.
     ///
     /// ```no_run
     /// # use rpcnet_app::prelude::*;
@@ -134,15 +149,15 @@ impl App {
     where
         F: Future<Output = rpcnet::Result<Self>>,
     {
-        if !self.components.add(name) {
-            return Ok(self);
-        }
+        let Some(index) = self.components.add(name) else { return Ok(self) };
+        let (node, outer) = (self.node().clone(), self.components.current);
+        self.components.enter(index);
 
-        let node = self.node().clone();
-        let result = Box::pin(wire(self)).await;
-        if result.is_err() {
+        let mut result = Box::pin(wire(self)).await;
+        match &mut result {
+            Ok(app) => app.components.enter(outer),
             // The process usually ends next, which the other members would count as a crash.
-            leave(&node).await;
+            Err(_) => leave(&node).await,
         }
         result
     }
@@ -191,7 +206,7 @@ impl App {
     /// For work that handlers depend on, use [`job`](Self::job).
     #[track_caller]
     pub fn task(mut self, job: impl Future<Output = ()> + Send + 'static) -> Self {
-        self.background.tasks.push(Job::new("task", |_| async {
+        self.components.current().tasks.push(Job::new("task", |_| async {
             job.await;
             Ok::<_, Infallible>(())
         }));
@@ -219,7 +234,7 @@ impl App {
     where
         F: Future<Output = rpcnet::Result<()>> + Send + 'static,
     {
-        self.background.jobs.push(Job::new("job", job));
+        self.components.current().jobs.push(Job::new("job", job));
         self
     }
 
@@ -239,11 +254,12 @@ impl App {
     where
         F: IntoFuture<Output = io::Result<()>, IntoFuture: Send + 'static>,
     {
-        self.background.servers.push(Job::new("server", |stop| server(stop).into_future()));
+        self.servers.push(Job::new("server", |stop| server(stop).into_future()));
         self
     }
 
-    /// Adds a readiness check. The app gets no calls, and starts no tasks and servers, until all its checks have passed.
+    /// Adds a readiness check. The app gets no calls, and starts no tasks and servers, until all its checks have passed. The checks of
+    /// one [component](Self::component) do not delay the tasks of another one, nor its calls within the process.
     ///
     /// It then repeats them each second, and is [not ready](ClusterMembership::set_not_ready) while one fails, panics or takes longer
     /// than 2 s. The reason consists of `name` and the error. **`/readyz` shows it without credentials**, and each new one is sent to
@@ -254,7 +270,7 @@ impl App {
         E: fmt::Display,
     {
         self.parts.http.set_starting(true);
-        self.background.checks.add(name, check);
+        self.components.current().checks.add(name, check);
         self
     }
 
@@ -269,7 +285,8 @@ impl App {
     ///
     /// # Errors
     ///
-    /// Returns an error before it serves if the worker has no service, or if a service, an access rule or its slots are invalid.
+    /// Returns an error before it serves if the worker has neither a service nor a component, or if a service, an access rule or its slots
+    /// are invalid.
     /// Returns an error after the shutdown if a [job](Self::job) or a [server](Self::serve) has failed.
     pub async fn run(mut self) -> Result<DrainReport, StartError> {
         let signals = self.signals.take().map_or_else(|| Signals::install(self.node()), Ok);
@@ -313,7 +330,7 @@ impl App {
             }
         };
 
-        Box::pin(self.parts.run(self.worker, self.background, stop)).await
+        Box::pin(self.parts.run(self.worker, self.components, self.servers, stop)).await
     }
 
     /// Checks the services, and adds the limits and the access rules.
@@ -328,7 +345,10 @@ impl App {
                 Ok(())
             }
             None => Err(StartError::NoServer),
-            Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
+            // `bind` precedes the components, so a program cannot know whether the selected ones have a service.
+            Some(worker) if !worker.server.has_own_methods() && !self.components.are_used() => {
+                Err(StartError::NoService)
+            }
             Some(worker) => {
                 self.parts.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
                 discovery::serve_feed(&mut worker.server, &self.parts.node, &mut self.access_rules);

@@ -9,6 +9,7 @@ use std::{
 use futures_core::Stream;
 use rpcnet::{
     Address, Server, ServerBuilder,
+    layer::{BearerLayer, TokenError},
     schema::Schema,
     transport::Transport,
     workspace::{open_files, text::trim},
@@ -25,6 +26,7 @@ use crate::{
     discovery::{self, Source},
     environment::Environment,
     error::StartError,
+    exclusive::Exclusive,
     process, readiness,
     run::Parts,
     signals::Signals,
@@ -36,7 +38,7 @@ use crate::{
 const MONITORING: &str = "monitoring";
 
 /// Changes the settings of one of the underlying builders.
-type Configure<B, R = B> = Box<dyn FnOnce(B) -> R + Send>;
+type Configure<B, R = B> = Exclusive<Box<dyn FnOnce(B) -> R + Send>>;
 
 /// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment, except for
 /// `RPCNET_METHOD_LIMITS` and `RPCNET_DRAIN_SECONDS`. Seeds in code add to `RPCNET_SEEDS`.
@@ -59,6 +61,7 @@ pub struct AppBuilder {
     environment: Environment,
     security: Option<Security>,
     balancer: Balancer,
+    token: Option<BearerLayer>,
     components: Components,
     /// The source of the workers, if it is not gossip.
     source: Option<Source>,
@@ -92,7 +95,7 @@ impl App {
     /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
     /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
-    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
+    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY` or `bearer_tokens`, it allows no calls |
     /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
     /// | `RPCNET_REPLAY_UNTIL_EXPIRY` | `false` | without a shared store, a shutdown also uses that time to [answer repeats](ServerBuilder::replay_until_expiry) of keyed calls |
@@ -134,6 +137,7 @@ impl App {
             environment,
             security: security.map_err(StartError::Security)?,
             balancer: LoadBalancing::default().into(),
+            token: None,
             components: Components::default(),
             server_settings: Vec::new(),
             node_settings: Vec::new(),
@@ -165,6 +169,26 @@ impl AppBuilder {
     pub fn balancing(mut self, balancing: impl Into<Balancer>) -> Self {
         self.balancer = balancing.into();
         self
+    }
+
+    /// Sends a bearer token with each call of the client from [`connect`](Self::connect) or [`App::client`], and with its requests for
+    /// the list of workers. Workers check it with [`AuthorizeLayer::bearer`](rpcnet::layer::AuthorizeLayer::bearer).
+    ///
+    /// A call that has the metadata `authorization` keeps its own value. The HTTP port does not add the token to the calls that it
+    /// forwards. Use TLS, because the token is readable on a plain connection.
+    ///
+    /// ```no_run
+    /// # async fn example(token: &str) -> rpcnet::Result<()> {
+    /// let client = rpcnet_app::App::from_env()?.bearer_token(token)?.connect().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the token is empty, too long, or has characters other than letters, digits and `-._~+/=`.
+    pub fn bearer_token(mut self, token: &str) -> Result<Self, TokenError> {
+        self.token = Some(BearerLayer::new(token)?);
+        Ok(self)
     }
 
     /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum, also in its first five seconds.
@@ -218,7 +242,7 @@ impl AppBuilder {
     /// other workers, so several workers need a shared store.
     pub fn workers(mut self, lists: impl Stream<Item = Vec<ListedWorker>> + Send + 'static) -> Self {
         let source = |transport, balancer| WorkerRegistry::from_lists(lists, transport, balancer);
-        self.source = Some(Box::new(source));
+        self.source = Some(Exclusive::new(Box::new(source)));
         self
     }
 
@@ -227,7 +251,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(ServerBuilder) -> ServerBuilder + Send + 'static,
     ) -> Self {
-        self.server_settings.push(Box::new(configure));
+        self.server_settings.push(Exclusive::new(Box::new(configure)));
         self
     }
 
@@ -237,11 +261,12 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(ClusterMembershipBuilder) -> ClusterMembershipBuilder + Send + 'static,
     ) -> Self {
-        self.node_settings.push(Box::new(configure));
+        self.node_settings.push(Exclusive::new(Box::new(configure)));
         self
     }
 
-    /// Changes the settings of the HTTP port. [`bearer_tokens`](HttpServerBuilder::bearer_tokens) replaces the monitoring token.
+    /// Changes the settings of the HTTP port. Beside [`bearer_tokens`](HttpServerBuilder::bearer_tokens), the monitoring token still
+    /// reads the metrics and the page, but allows no calls.
     ///
     /// The port forwards no calls to other workers unless you set [`forwarded_services`](HttpServerBuilder::forwarded_services).
     /// **[`App::allow`] does not apply to forwarded calls**: restrict them with [`allow_calls`](HttpServerBuilder::allow_calls),
@@ -252,7 +277,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(HttpServerBuilder) -> Result<HttpServerBuilder, HttpError> + Send + 'static,
     ) -> Self {
-        self.http_settings.push(Box::new(configure));
+        self.http_settings.push(Exclusive::new(Box::new(configure)));
         self
     }
 
@@ -352,9 +377,10 @@ impl AppBuilder {
         }
 
         let has_rpc_seeds = self.environment.rpc_seeds.is_some();
+        let token = self.token.clone();
         let registry = self.start_caller().remote_registry()?.connect().await;
 
-        registry.map(ResilientClient::new).map_err(|status| {
+        registry.map(|registry| new_client(registry, token)).map_err(|status| {
             let context = "RPCNET_RPC_SEEDS replaces RPCNET_SEEDS here";
             StartError::Connect(if has_rpc_seeds { status.with_context(context) } else { status })
         })
@@ -372,12 +398,16 @@ impl AppBuilder {
     ///
     /// Panics outside of a tokio runtime.
     pub fn connect_lazy(self) -> Result<ResilientClient, StartError> {
+        let token = self.token.clone();
         let mut caller = self.start_caller();
 
-        Ok(ResilientClient::new(match caller.source.take() {
-            Some(source) => source(caller.node_builder().configured_transport(), caller.balancer),
+        let registry = match caller.source.take() {
+            Some(source) => {
+                source.into_inner()(caller.node_builder().configured_transport(), caller.balancer)
+            }
             None => caller.remote_registry()?.build(),
-        }))
+        };
+        Ok(new_client(registry, token))
     }
 
     fn start_caller(self) -> Self {
@@ -390,7 +420,7 @@ impl AppBuilder {
         let node = self.node_builder();
 
         let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
-        let seeds = seeds.cluster_name(node.configured_cluster_name());
+        let seeds = seeds.cluster_name(node.configured_cluster_name()).with_token(self.token);
         Ok(seeds.transport(node.configured_transport()).balancing(self.balancer))
     }
 
@@ -434,7 +464,12 @@ impl AppBuilder {
             })?;
         }
 
-        let http = self.http_settings.drain(..).try_fold(http, |http, configure| configure(http))?;
+        let mut http =
+            self.http_settings.drain(..).try_fold(http, |http, configure| configure.into_inner()(http))?;
+        if let Some(token) = &self.environment.monitoring_token {
+            http.keep_read_only_token(MONITORING, token)?;
+        }
+
         if self.is_simulated {
             return Ok(http.build().await?);
         }
@@ -463,7 +498,8 @@ impl AppBuilder {
             server = store::add_store(server, url).await?;
         }
 
-        let mut server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
+        let mut server =
+            self.server_settings.drain(..).fold(server, |server, configure| configure.into_inner()(server));
         if self.has_quorum_gate {
             server = server.layer(ClusterMembership::quorum_gate_of(Arc::clone(&self.node)));
         }
@@ -499,7 +535,8 @@ impl AppBuilder {
             node = node.tag(key, value);
         }
 
-        let node = self.node_settings.drain(..).fold(node, |node, configure| configure(node));
+        let node = self.node_settings.drain(..).fold(node, |node, configure| configure.into_inner()(node));
+        environment.warn_if_cluster_is_replaced(node.configured_cluster_name());
         if self.source.is_some() { node.without_gossip() } else { node }
     }
 
@@ -510,10 +547,11 @@ impl AppBuilder {
         http: HttpServer,
     ) -> Result<App, StartError> {
         self.environment.warn_about_unused_seeds();
-        let client = ResilientClient::new(match self.source {
-            Some(source) => source(node.call_transport(), self.balancer),
+        let registry = match self.source {
+            Some(source) => source.into_inner()(node.call_transport(), self.balancer),
             None => WorkerRegistry::new(&node, self.balancer),
-        });
+        };
+        let client = new_client(registry, self.token);
         http.set_client(&client);
 
         self.node.get_or_init(|| node.clone());
@@ -531,6 +569,12 @@ impl fmt::Debug for AppBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AppBuilder").field("security", &self.security).finish_non_exhaustive()
     }
+}
+
+fn new_client(registry: WorkerRegistry, token: Option<BearerLayer>) -> ResilientClient {
+    let mut client = ResilientClient::new(registry);
+    client.set_token(token);
+    client
 }
 
 /// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.

@@ -1,15 +1,16 @@
 //! The client for calls to the workers of a registry.
 
 use std::{
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Identity, MethodLayout, Request, Response, ServerHandle, Status,
+    layer::BearerLayer,
     metrics::CallTimer,
-    workspace::{Codecs, Destination, SentRequests},
+    workspace::{Codecs, Destination, SentRequests, warning_due},
 };
 use tokio::time::Instant;
 
@@ -20,7 +21,8 @@ use super::{
     driver::Driver,
     hedge::Hedge,
     methods::Methods,
-    own_server::OwnServer,
+    own_components::{OwnComponents, Target},
+    own_server::{DrainingServer, OwnServer},
     settings::{CallPolicy, Resilience},
     status_reader::StatusReader,
 };
@@ -165,7 +167,9 @@ pub struct ResilientClient {
     options: CallOptions,
     policy: CallPolicy,
     report_callback: Option<ReportCallback>,
-    own_server: Arc<OnceLock<OwnServer>>,
+    own_server: Arc<OwnServer>,
+    /// It is not in `options`, because the metadata of a call replaces theirs, and `Debug` prints it.
+    token: Option<BearerLayer>,
 }
 
 impl ResilientClient {
@@ -189,7 +193,14 @@ impl ResilientClient {
     pub fn new(registry: WorkerRegistry) -> Self {
         let shared = ClientShared::new(registry, None, Arc::new(Methods::new(Resilience::default())));
         let (options, policy) = (CallOptions::new(), Self::POLICY_DEFAULT);
-        Self { shared: Arc::new(shared), options, policy, report_callback: None, own_server: Arc::default() }
+        Self {
+            shared: Arc::new(shared),
+            options,
+            policy,
+            report_callback: None,
+            own_server: Arc::default(),
+            token: None,
+        }
     }
 
     /// Returns a client for the workers whose tags match `selector`, for example `role=worker,zone in (eu-1, eu-2)`. See
@@ -287,8 +298,14 @@ impl ResilientClient {
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_budgets(&self) -> Self {
-        // New HTTP calls must not reach a draining server.
-        Self { own_server: Arc::default(), ..self.resilience(self.shared.methods.settings) }
+        // New HTTP calls must not reach a draining server, nor get the permissions of the token.
+        Self { own_server: Arc::default(), token: None, ..self.resilience(self.shared.methods.settings) }
+    }
+
+    /// Adds a token to each call. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn set_token(&mut self, token: Option<BearerLayer>) {
+        self.token = token;
     }
 
     /// Returns whether the node is a worker of the registry, and matches the selector. For `rpcnet-http`.
@@ -424,7 +441,13 @@ impl ResilientClient {
         F: FnMut(Worker) -> Fut,
         Fut: Future<Output = Result<T, CallError<E>>>,
     {
-        Ok(Broadcast::new(&self.shared, &self.options, self.policy.ready_timeout, selector.parse()?, call))
+        Ok(Broadcast::new(
+            &self.shared,
+            self.complete(CallOptions::new()),
+            self.policy.ready_timeout,
+            selector.parse()?,
+            call,
+        ))
     }
 
     /// Lets this client, and those that are derived from it, call the server of this process during its drain. For `rpcnet-app`.
@@ -435,7 +458,16 @@ impl ResilientClient {
         identity: Option<Identity>,
         other_servers: Weak<()>,
     ) {
-        self.own_server.get_or_init(|| OwnServer::new(handle, identity, other_servers));
+        self.own_server.identity.get_or_init(|| identity);
+        self.own_server.draining.get_or_init(|| DrainingServer { handle, other_servers });
+    }
+
+    /// Lets this client, and those that are derived from it, call the components of this process while it starts and stops. For
+    /// `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn use_own_components(&self, components: Arc<OwnComponents>, identity: Option<Identity>) {
+        self.own_server.identity.get_or_init(|| identity);
+        self.own_server.components.get_or_init(|| components);
     }
 
     /// Follows the calls of a service or method to the deepest one that fails or is slow, and returns the text of `rpcnet why`.
@@ -456,7 +488,7 @@ impl ResilientClient {
     /// Returns a reader with the credentials of this client. For `rpcnet-http`.
     #[doc(hidden)]
     pub fn status_reader(&self) -> StatusReader {
-        StatusReader::new(self.shared.registry.clone(), self.options.clone())
+        StatusReader::new(self.shared.registry.clone(), self.complete(CallOptions::new()))
     }
 
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
@@ -481,11 +513,54 @@ impl ResilientClient {
         result
     }
 
+    /// Runs a call of a worker that is starting or draining.
+    async fn run_with_own_server(&self, mut request: Request) -> Result<Response, Status> {
+        let (shared, own_server) = (&*self.shared, &*self.own_server);
+        request.options = self.complete(std::mem::take(&mut request.options));
+
+        if let Some(server) = own_server.only_worker(shared, &request) {
+            return own_server.invoke_draining(shared, server, request).await;
+        }
+
+        let mut client = self.clone();
+        if let Some(components) = own_server.components.get() {
+            // The components of a system start together, and each can have to load its data first.
+            if components.is_starting() && self.policy.ready_timeout == Self::READY_TIMEOUT_DEFAULT {
+                client.policy.ready_timeout = CallOptions::TIMEOUT_DEFAULT;
+            }
+
+            let target =
+                components.wait_for_target(shared, &mut request, client.policy.ready_timeout).await?;
+            if let Target::Own(instance) = target {
+                return own_server.invoke_component(shared, components, instance, request).await;
+            }
+        }
+
+        match &client.report_callback {
+            Some(callback) => client.run_and_report(callback, request).await,
+            None => client.run_with_report(request).await.0,
+        }
+    }
+
     /// Creates a call with the options of this client.
     #[inline]
     fn new_call<'a>(&'a self, request: &'a mut Request, now: Instant, is_reported: bool) -> Driver<'a> {
-        request.options = std::mem::take(&mut request.options).or(&self.options);
+        request.options = self.complete(std::mem::take(&mut request.options));
         Driver::new(&self.shared, request, now, &self.policy, is_reported)
+    }
+
+    /// Adds the options and the token of this client to those of a call.
+    #[inline]
+    fn complete(&self, options: CallOptions) -> CallOptions {
+        let mut options = options.or(&self.options);
+
+        if let Some(token) = &self.token
+            && let Err(error) = token.add_token(&mut options)
+            && let Some(suppressed) = warning_due("call without token", "")
+        {
+            tracing::warn!(%error, suppressed, "sending a call without its bearer token");
+        }
+        options
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {
@@ -508,11 +583,8 @@ impl CallInvoker for ResilientClient {
     #[inline]
     fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
         async move {
-            if let Some(server) = self.own_server.get()
-                && let Some(worker) = server.only_worker(&self.shared, &request)
-            {
-                request.options = std::mem::take(&mut request.options).or(&self.options);
-                return Box::pin(server.invoke(&self.shared, worker, request)).await;
+            if self.own_server.is_used() {
+                return Box::pin(self.run_with_own_server(request)).await;
             }
             if let Some(callback) = &self.report_callback {
                 // Boxed, because most clients have no callback.
