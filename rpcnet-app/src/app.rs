@@ -70,8 +70,8 @@ impl App {
     /// Returns the client for the workers of the cluster, including this one. Each call goes to a worker with its service.
     ///
     /// Its methods set selectors, retries and hedging. During the shutdown, it calls the app's own server if no other worker has the
-    /// service, so that accepted calls can finish. So do [components](Self::component) at their start. Such a call has one attempt and no
-    /// report.
+    /// service, so that accepted calls can finish. With [components](Self::component), it also does so during the start. Such a call
+    /// has one attempt and no report.
     pub fn client(&self) -> ResilientClient {
         self.components.handle_client_taken();
         self.parts.client.clone()
@@ -123,11 +123,11 @@ impl App {
     /// Adds a part of the program that can also run in a process of its own. `wire` adds its services, rules and jobs. It is skipped if
     /// [`components`](crate::AppBuilder::components) has selected only other names. A component needs no service.
     ///
-    /// Each component starts when its own [checks](Self::ready_when) have passed, and those outside of any component. Its tasks then run,
+    /// Each component starts when its own [checks](Self::ready_when) and those of the program have passed. Its tasks then run,
     /// and the other components of the process can call it. The worker gets calls from outside when all have started. Until then, a
     /// call waits up to 10 s for its service instead of 2 s. **`wire` itself cannot call this process**: load data in a [job](Self::job).
     ///
-    /// At the shutdown, a job can still call other components. The jobs of those that have taken the [client](Self::client) stop first:
+    /// At the shutdown, its jobs can still call other components. Components with the [client](Self::client) stop their jobs first:
     /// those without a service, and then the others from the last to the first. A component gets no calls after its jobs have got `stop`.
     ///
     /// ```no_run

@@ -34,11 +34,8 @@ impl Jobs {
         Self { jobs: jobs.map(|jobs| RunningJobs::start(jobs, on_failure.clone())).collect(), callers }
     }
 
-    /// Stops the components that can call other ones, one after the other. They get half of the time until `deadline`, so that the
-    /// remaining jobs can still finish.
-    pub(crate) async fn stop_callers(&mut self, services: &OwnServices, deadline: Instant) {
-        let limit = Instant::now() + (deadline - Instant::now()) / 2;
-
+    /// Stops the components that can call other ones, one after the other, until `limit`.
+    pub(crate) async fn stop_callers(&mut self, services: &OwnServices, limit: Instant) {
         for &index in &self.callers {
             // The services of a component without running jobs stay available.
             let jobs = &mut self.jobs[index];
@@ -46,8 +43,8 @@ impl Jobs {
                 continue;
             }
 
+            services.stop(index, limit).await;
             let stopped_at = Instant::now();
-            services.stop(index);
             jobs.stop_at(stopped_at);
 
             let give_up_at = || limit.min(stopped_at.max(services.last_use()) + QUIET_TIME);

@@ -95,7 +95,7 @@ impl App {
     /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
     /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
-    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY` or `bearer_tokens`, it allows no calls |
+    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
     /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
     /// | `RPCNET_REPLAY_UNTIL_EXPIRY` | `false` | without a shared store, a shutdown also uses that time to [answer repeats](ServerBuilder::replay_until_expiry) of keyed calls |
@@ -265,8 +265,7 @@ impl AppBuilder {
         self
     }
 
-    /// Changes the settings of the HTTP port. Beside [`bearer_tokens`](HttpServerBuilder::bearer_tokens), the monitoring token still
-    /// reads the metrics and the page, but allows no calls.
+    /// Changes the settings of the HTTP port. [`bearer_tokens`](HttpServerBuilder::bearer_tokens) replaces the monitoring token.
     ///
     /// The port forwards no calls to other workers unless you set [`forwarded_services`](HttpServerBuilder::forwarded_services).
     /// **[`App::allow`] does not apply to forwarded calls**: restrict them with [`allow_calls`](HttpServerBuilder::allow_calls),
@@ -464,10 +463,13 @@ impl AppBuilder {
             })?;
         }
 
-        let mut http =
+        let http =
             self.http_settings.drain(..).try_fold(http, |http, configure| configure.into_inner()(http))?;
-        if let Some(token) = &self.environment.monitoring_token {
-            http.keep_read_only_token(MONITORING, token)?;
+        // Accepting it as well would give access to a token that the program has turned off.
+        if self.environment.monitoring_token.as_ref().is_some_and(|token| !http.accepts_token(token)) {
+            tracing::warn!(
+                "`bearer_tokens` has replaced RPCNET_MONITORING_TOKEN; add the token there, or remove the variable"
+            );
         }
 
         if self.is_simulated {

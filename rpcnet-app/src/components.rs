@@ -28,7 +28,7 @@ pub(crate) struct Component {
     name: Option<String>,
     /// The component whose function has added this one. It runs in each process that runs this one.
     pub(crate) parent: Option<usize>,
-    /// Whether its function has taken the client of the app.
+    /// Whether its function can have the client of the app.
     has_client: AtomicBool,
     pub(crate) tasks: Vec<Job>,
     pub(crate) jobs: Vec<Job>,
@@ -58,7 +58,10 @@ impl Components {
         let (name, parent) = (Some(name.to_owned()), Some(self.current));
         let earlier = self.running.iter().position(|component| component.name == name);
         earlier.or_else(|| {
-            self.running.push(Component { name, parent, ..Component::default() });
+            // A function can pass a client that it has taken to the components that it adds.
+            let has_client = self.running[self.current].has_client.load(Ordering::Relaxed).into();
+
+            self.running.push(Component { name, parent, has_client, ..Component::default() });
             Some(self.running.len() - 1)
         })
     }
@@ -93,16 +96,13 @@ impl Components {
     /// service, which get no calls, and then the others from the last to the first.
     pub(crate) fn callers(&self) -> Vec<usize> {
         let mut callers = Vec::from_iter((PROGRAM + 1..self.running.len()).rev());
-        callers.retain(|index| self.has_client(*index) && self.owners.values().any(|owner| owner != index));
+        callers.retain(|index| {
+            self.running[*index].has_client.load(Ordering::Relaxed)
+                && self.owners.values().any(|owner| owner != index)
+        });
 
         callers.sort_by_key(|index| self.owners.values().any(|owner| owner == index));
         callers
-    }
-
-    /// A function can pass its client to the components that it adds.
-    fn has_client(&self, index: usize) -> bool {
-        let mut ancestors = std::iter::successors(Some(index), |index| self.running[*index].parent);
-        ancestors.any(|index| self.running[index].has_client.load(Ordering::Relaxed))
     }
 
     /// Returns a name for a process that runs only some components.

@@ -54,7 +54,8 @@ struct Foreground<'a> {
     servers: Vec<Job>,
     /// The tasks outside of a component.
     tasks: Vec<Job>,
-    component_tasks: RunningJobs,
+    /// The running tasks. At first, these are those of the components.
+    running_tasks: &'a mut Vec<RunningJobs>,
     own: Option<&'a OwnServices>,
 }
 
@@ -86,18 +87,19 @@ impl Parts {
         let failure = Failure::new(None);
         let jobs = Jobs::start(&mut components, recorder(&failure));
         let (component_tasks, tasks) = start_tasks(&mut components, &readiness);
+        let mut running_tasks = vec![component_tasks];
 
         let mut stop = pin!(stop_or_failure(stop, &failure));
         let starting = self.wait_until_ready(worker.as_mut(), own.as_ref(), &readiness, &mut stop);
         let is_ready = beside(&mut checks, starting).await;
         self.http.set_starting(!is_ready);
 
-        let work = Foreground { servers, tasks, component_tasks, own: own.as_ref() };
+        let work = Foreground { servers, tasks, running_tasks: &mut running_tasks, own: own.as_ref() };
         let stop = beside(checks, stop);
         let (report, deadline) = match worker {
             _ if !is_ready => {
                 drop(stop);
-                work.component_tasks.cancel().await;
+                cancel_unless_followed(work.running_tasks, work.own).await;
                 (DrainReport::default(), Instant::now() + self.drain_timeout)
             }
             Some(worker) => {
@@ -107,7 +109,8 @@ impl Parts {
             None => Box::pin(self.serve(None, work, stop, &failure)).await,
         };
 
-        let (joined, ()) = tokio::join!(stop_jobs(jobs, own, deadline + JOB_GRACE), self.close());
+        let (joined, ()) =
+            tokio::join!(stop_jobs(jobs, running_tasks, own, deadline + JOB_GRACE), self.close());
         joined.inspect_err(|cause| tracing::error!("{cause}")).unwrap_or_else(recorder(&failure));
 
         #[cfg(feature = "otel")]
@@ -154,17 +157,15 @@ impl Parts {
     async fn serve(
         &self,
         server: Option<ServerHandle>,
-        Foreground { servers, tasks, component_tasks, own }: Foreground<'_>,
+        Foreground { servers, tasks, running_tasks, own }: Foreground<'_>,
         stop: impl Future<Output = Stop>,
         failure: &Failure,
     ) -> (DrainReport, Instant) {
         let servers = RunningJobs::start(servers, recorder(failure));
-        let tasks = RunningJobs::start(tasks, drop);
-        let cancel_tasks = async {
-            tokio::join!(tasks.cancel(), component_tasks.cancel());
-        };
+        running_tasks.push(RunningJobs::start(tasks, drop));
+        let cancel_tasks = cancel_unless_followed(running_tasks, own);
         if let Some(own) = own {
-            own.state.handle_serving();
+            own.state.leave_to_cluster();
         }
 
         // The program can stop the server through its handle.
@@ -271,13 +272,39 @@ async fn stop_or_failure(stop: impl Future<Output = Stop>, failure: &Failure) ->
     }
 }
 
-async fn stop_jobs(mut jobs: Jobs, own: Option<OwnServices>, deadline: Instant) -> Result<(), String> {
+/// `tasks` are those that feed the streams of the own components.
+async fn stop_jobs(
+    mut jobs: Jobs,
+    tasks: Vec<RunningJobs>,
+    own: Option<OwnServices>,
+    deadline: Instant,
+) -> Result<(), String> {
+    let time_left = deadline.saturating_duration_since(Instant::now());
+
     // The services must end before the last jobs stop: a job can wait for the end of their channels.
     if let Some(own) = own {
+        let limit = Instant::now() + time_left / 2;
         own.state.handle_shutdown();
-        jobs.stop_callers(&own, deadline).await;
+        jobs.stop_callers(&own, limit).await;
+        own.close(limit).await;
     }
-    jobs.stop(deadline).await
+    cancel(tasks).await;
+
+    // The wait for other components must not take the time of these jobs.
+    jobs.stop(Instant::now() + time_left).await
+}
+
+async fn cancel(tasks: Vec<RunningJobs>) {
+    for tasks in tasks {
+        tasks.cancel().await;
+    }
+}
+
+/// Cancels the tasks, unless a component follows a stream that they can feed. That stream would end, and look complete.
+async fn cancel_unless_followed(tasks: &mut Vec<RunningJobs>, own: Option<&OwnServices>) {
+    if !own.is_some_and(|own| own.port.has_resumable_streams()) {
+        cancel(std::mem::take(tasks)).await;
+    }
 }
 
 /// Returns a function that records a failure, unless there was one before.

@@ -1,16 +1,19 @@
 //! The RPC server of an app: its limits, its access rules and its announcement.
 
-use std::{convert::Infallible, future::pending, sync::Arc};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use rpcnet::{
-    Address, DrainReport, Idempotency, Server, ServerHandle,
+    Address, DrainReport, Idempotency, MethodLoad, Server, ServerHandle,
     schema::Schema,
     transport::BoxFuture,
     workspace::{AnonymousCalls, DurableHost, LimitOverride, OwnPort, service_of},
 };
 use rpcnet_cluster::{ClusterMembership, OwnComponents, ResilientClient, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 use tracing::{info, warn};
 
 use crate::{
@@ -18,6 +21,9 @@ use crate::{
     error::StartError,
     readiness::Readiness,
 };
+
+/// The interval at which a stopping component looks whether its calls have ended.
+const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The parts that only an app with a server has.
 #[derive(Debug)]
@@ -43,7 +49,7 @@ pub(crate) struct OwnServices {
     pub(crate) state: Arc<OwnComponents>,
     owners: Owners,
     handle: ServerHandle,
-    _port: OwnPort,
+    pub(crate) port: OwnPort,
 }
 
 /// Lets each durable method follow the checks of its own component.
@@ -149,7 +155,7 @@ impl Worker {
                     Arc::new(OwnComponents::new(port.calls(), own_node, shares_records, services.clone()));
 
                 client.use_own_components(Arc::clone(&state), node.call_identity());
-                (Box::pin(serving), Some(OwnServices { state, owners, handle: handle.clone(), _port: port }))
+                (Box::pin(serving), Some(OwnServices { state, owners, handle: handle.clone(), port }))
             }
             _ => (Box::pin(server.serve()), None),
         };
@@ -227,9 +233,26 @@ impl OwnServices {
         self.state.handle_ready(|service| readiness.has_started(self.owners.of(service)));
     }
 
-    /// Rejects further calls to a component.
-    pub(crate) fn stop(&self, index: usize) {
+    /// Rejects further calls to a component, and waits until `deadline` for its running ones.
+    pub(crate) async fn stop(&self, index: usize, deadline: Instant) {
         self.state.handle_stopped(|service| self.owners.of(service) == index);
+        self.wait_for_calls(|service| self.owners.of(service) == index, deadline).await;
+    }
+
+    /// Like [`stop`](Self::stop), for all components. Then ends the services.
+    pub(crate) async fn close(self, deadline: Instant) {
+        self.state.leave_to_cluster();
+        self.port.announce_drain(deadline.saturating_duration_since(Instant::now()));
+        self.wait_for_calls(|_| true, deadline).await;
+    }
+
+    async fn wait_for_calls(&self, is_stopped: impl Fn(&str) -> bool, deadline: Instant) {
+        let is_busy = |load: &MethodLoad| {
+            load.running + load.queued > 0 && service_of(&load.method).is_some_and(&is_stopped)
+        };
+        while Instant::now() < deadline && self.handle.load().methods().iter().any(is_busy) {
+            sleep(CALLS_POLL_INTERVAL).await;
+        }
     }
 
     /// Returns the last time at which a call was running.

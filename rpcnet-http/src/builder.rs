@@ -131,16 +131,10 @@ impl HttpServerBuilder {
         self
     }
 
-    /// Adds a token that allows no calls, unless [`bearer_tokens`](Self::bearer_tokens) has this name or this token. For `rpcnet-app`.
+    /// Returns whether a client can log in with this token. For `rpcnet-app`.
     #[doc(hidden)]
-    pub fn keep_read_only_token(&mut self, name: &'static str, token: &str) -> Result<(), HttpError> {
-        let Some(tokens) = &mut self.access.tokens else { return Ok(()) };
-
-        if tokens.caller(token).is_none() && tokens.callers().all(|caller| caller.as_str() != name) {
-            tokens.add(name, token)?;
-            self.access.read_only_token = Some(name);
-        }
-        Ok(())
+    pub fn accepts_token(&self, token: &str) -> bool {
+        self.access.tokens.as_ref().is_some_and(|tokens| tokens.caller(token).is_some())
     }
 
     /// Accepts clients without a token or certificate from all hosts. **They can call methods**, even where RPC clients need a

@@ -212,15 +212,15 @@ async fn a_warning_lists_the_methods_that_the_rules_have_missed() {
 }
 
 #[tokio::test]
-async fn the_tokens_of_the_program_keep_the_monitoring_token_without_its_calls() {
-    // A program can also have the monitoring token among its own.
-    for (token, call_status) in [("prometheus", "403"), ("ops", "200")] {
+async fn tokens_that_replace_the_monitoring_token_cause_a_warning() {
+    // The program has the second token among its own.
+    for (token, status, warning_count) in [("prometheus", "401", 1), ("ops", "200", 0)] {
+        let warnings = Warnings::capture();
         let builder = with_tokens(&[("RPCNET_MONITORING_TOKEN", &format!("{token}-token"))]);
         let worker = builder.bind().await.unwrap().service(InventoryServer::new(Stock(1)));
         let worker = RunningApp::start(worker).await;
 
-        assert!(http_with(&worker.http, "GET /metrics", &token_header(token)).await.starts_with("200"));
-        assert!(http_with(&worker.http, COUNT, &token_header(token)).await.starts_with(call_status));
-        assert!(http_with(&worker.http, COUNT, &token_header("shop")).await.starts_with("200"));
+        assert_contains(http_with(&worker.http, "GET /metrics", &token_header(token)).await, &[status]);
+        assert_eq!(warnings.lines_with("has replaced RPCNET_MONITORING_TOKEN").len(), warning_count);
     }
 }

@@ -81,7 +81,8 @@ async fn each_kind_of_client_and_call_has_the_token() {
         let error = inventory.with(metadata("authorization", "Bearer other")).count().await.unwrap_err();
         assert_eq!(error.reason(), Some(Reason::Unauthenticated));
 
-        let count = |worker| async { InventoryClient::new(worker).count().await };
+        let count =
+            |worker| async { InventoryClient::new(worker).with(metadata("tenant", "acme")).count().await };
         assert!(matches!(client.broadcast("!role", count).unwrap().await[..], [(_, Ok(1))]));
     }
 }
@@ -98,6 +99,6 @@ async fn a_gateway_does_not_lend_its_token_to_http_clients() {
 
     let request = Request::post("/api/Inventory/count").header("content-type", "application/json");
     let response = gateway.http().service().call(request.body(Body::from("{}")).unwrap()).await.unwrap();
-    assert!(!response.status().is_success());
+    assert_eq!(response.status(), 401);
     assert_eq!(InventoryClient::new(gateway.client()).count().await.unwrap(), 1);
 }

@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use rpcnet::{CallError, CallOptions, Executed, Reason, Status};
+use rpcnet::{CallError, CallOptions, Executed, Reason, Status, layer::BearerLayer};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -28,7 +28,8 @@ const CONCURRENCY_MAX_DEFAULT: usize = 64;
 #[must_use = "a broadcast starts when it is awaited"]
 pub struct Broadcast<'a, F> {
     shared: &'a ClientShared,
-    options: CallOptions,
+    options: &'a CallOptions,
+    token: Option<&'a BearerLayer>,
     ready_timeout: Duration,
     selector: Selector,
     timeout: Option<Duration>,
@@ -39,13 +40,14 @@ pub struct Broadcast<'a, F> {
 impl<'a, F> Broadcast<'a, F> {
     pub(super) fn new(
         shared: &'a ClientShared,
-        options: CallOptions,
+        options: &'a CallOptions,
+        token: Option<&'a BearerLayer>,
         ready_timeout: Duration,
         selector: Selector,
         call: F,
     ) -> Self {
         let concurrency_max = CONCURRENCY_MAX_DEFAULT;
-        Self { shared, options, ready_timeout, selector, timeout: None, concurrency_max, call }
+        Self { shared, options, token, ready_timeout, selector, timeout: None, concurrency_max, call }
     }
 }
 
@@ -79,14 +81,15 @@ where
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let deadline = Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, &self.options));
+            let deadline = Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, self.options));
             let mut workers =
                 wait_for_workers(self.shared, self.ready_timeout, &self.selector, deadline.get()).await;
             // Healthy workers first: unresponsive ones can occupy all concurrent calls until the deadline.
             workers.sort_by_cached_key(Worker::is_degraded);
             let run = BroadcastRun {
                 call: Mutex::new(self.call),
-                options: self.options,
+                options: self.options.clone(),
+                token: self.token.cloned(),
                 deadline,
                 called_processes: Mutex::default(),
             };
@@ -112,6 +115,7 @@ where
 struct BroadcastRun<F> {
     call: Mutex<F>,
     options: CallOptions,
+    token: Option<BearerLayer>,
     deadline: Arc<BroadcastDeadline>,
     /// A process can have several entries in the registry: two addresses of a static list, or the entry of a stopped member
     /// whose address it has taken over.
@@ -140,7 +144,8 @@ impl<F> BroadcastRun<F> {
         }
 
         let options = self.options.clone().timeout(self.deadline.call_timeout());
-        let mut call = pin!((self.call.lock())(worker.for_broadcast(options, Arc::clone(&self.deadline))));
+        let callee = worker.for_broadcast(options, self.token.clone(), Arc::clone(&self.deadline));
+        let mut call = pin!((self.call.lock())(callee));
         loop {
             let deadline = self.deadline.get();
             match timeout_at(deadline, &mut call).await {

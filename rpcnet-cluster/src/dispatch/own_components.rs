@@ -4,10 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -19,10 +16,12 @@ use rpcnet::{
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{attempt::connect_deadline, call::ClientShared};
+use super::{
+    attempt::{connect_deadline, may_be_draining},
+    call::ClientShared,
+};
 use crate::{
     base::{Instance, Node},
-    endpoint::Endpoint,
     reason::NO_WORKERS,
     registry::Worker,
 };
@@ -87,13 +86,13 @@ impl OwnComponents {
         self.set_state(ServiceState::Ready, is_ready);
     }
 
-    /// Leaves all calls to the cluster, because the worker serves.
-    pub fn handle_serving(&self) {
+    /// Leaves all calls to the cluster, because the worker serves or its services have ended.
+    pub fn leave_to_cluster(&self) {
         self.is_starting.store(false, Ordering::Relaxed);
         self.is_used.store(false, Ordering::Relaxed);
     }
 
-    /// Takes the calls again, because the worker shuts down.
+    /// Lets the own services get calls again, because the cluster sends none to a worker that shuts down.
     pub fn handle_shutdown(&self) {
         self.is_starting.store(false, Ordering::Relaxed);
         self.is_used.store(true, Ordering::Relaxed);
@@ -177,7 +176,7 @@ impl OwnComponents {
         request: &Request,
         until: Instant,
     ) -> Result<Target, &'static str> {
-        if !self.is_used() || self.state_of(request).is_none() {
+        if !self.is_used() || self.state_of(request).is_none() || self.calls.has_other_types(request) {
             return Ok(Target::Cluster);
         }
         // Only a channel marks an attempt as older than the records.
@@ -197,19 +196,31 @@ impl OwnComponents {
             return Ok(Target::Cluster);
         }
 
-        // A list of addresses does not show the services of a worker. Only a call with a key must try such a worker first.
+        // Only a connection shows the services of a listed worker. A ready component needs that wait only for a call with a key.
         let needs_handover = request.request_id.is_some() && !self.shares_records;
         let has_key = needs_handover || request.options.get_route_key().is_some();
+        let tries_listed = has_key || self.state_of(request) != Some(ServiceState::Ready);
         others.retain(|other| {
             let has_services = other.services().next().is_some();
-            !other.is_starting() && shared.selection.serves(other, request) && (has_key || has_services)
+            !other.is_starting() && shared.selection.serves(other, request) && (tries_listed || has_services)
         });
 
         let (draining, serving): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| other.is_draining());
-        if is_any_reachable(endpoints(&serving), connect_deadline(until)).await {
+        let has_service = |worker: &Worker, connected: Result<(), Status>| {
+            let service = service_of(&request.name).unwrap_or_default();
+            let is_announced =
+                worker.endpoint().server_types().is_none_or(|announced| announced.may_serve(service));
+            connected.is_ok() && is_announced && shared.selection.serves(worker, request)
+        };
+        if connect_until_found(&serving, connect_deadline(until), has_service).await {
             return Ok(Target::Cluster);
         }
-        if needs_handover && !draining.is_empty() {
+
+        // The registry of a node that has left still lists the workers that have stopped since.
+        let has_records = |_: &Worker, connected: Result<(), Status>| {
+            connected.err().is_none_or(|status| may_be_draining(&status))
+        };
+        if needs_handover && connect_until_found(&draining, connect_deadline(until), has_records).await {
             return Err("another worker is draining, and can have the record of the request id");
         }
 
@@ -228,20 +239,28 @@ impl OwnComponents {
     }
 }
 
-fn endpoints(workers: &[&Worker]) -> Vec<Arc<Endpoint>> {
-    workers.iter().map(|worker| Arc::clone(worker.endpoint())).collect()
-}
-
-/// The registry still lists a worker that has just crashed, such as the predecessor of this process.
-async fn is_any_reachable(endpoints: Vec<Arc<Endpoint>>, deadline: Instant) -> bool {
-    if endpoints.iter().any(|endpoint| endpoint.connected_process().is_some()) {
+/// Returns whether `is_wanted` holds for a worker and the result of connecting to it. The registry still lists a worker that has just
+/// crashed, such as the predecessor of this process.
+async fn connect_until_found(
+    workers: &[&Worker],
+    deadline: Instant,
+    is_wanted: impl Fn(&Worker, Result<(), Status>) -> bool,
+) -> bool {
+    let is_connected = |worker: &Worker| worker.endpoint().connected_process().is_some();
+    if workers.iter().any(|worker| is_connected(worker) && is_wanted(worker, Ok(()))) {
         return true;
     }
 
-    let connects =
-        endpoints.into_iter().map(|endpoint| async move { endpoint.ready(deadline).await.is_ok() });
-    let connects = stream::iter(Vec::from_iter(connects)).buffer_unordered(CONCURRENT_CONNECTS_MAX);
-    connects.any(std::future::ready).await
+    let connect = |worker: Worker| async move { (worker.endpoint().ready(deadline).await, worker) };
+    let connects = Vec::from_iter(workers.iter().map(|worker| connect(Worker::clone(worker))));
+
+    let mut connects = stream::iter(connects).buffer_unordered(CONCURRENT_CONNECTS_MAX);
+    while let Some((connected, worker)) = connects.next().await {
+        if is_wanted(&worker, connected) {
+            return true;
+        }
+    }
+    false
 }
 
 fn no_worker_error(request: &Request, waited: Duration, cause: &str) -> Status {

@@ -133,7 +133,7 @@ impl OwnServer {
         let has_components = self.components.get().is_some();
 
         match Context::current() {
-            // The handlers that components call are not part of the drain, and so never see it.
+            // A handler that a component has called is not part of the drain, so `is_draining` is false for it.
             Some(call) => !has_components || handle.is_serving() || call.is_draining(),
             // A job can read its stream until it stops, which is after the drain.
             None if has_components && (request.streaming || handle.has_stopped()) => false,

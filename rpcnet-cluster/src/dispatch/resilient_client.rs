@@ -10,11 +10,12 @@ use rpcnet::{
     CallError, CallInvoker, CallOptions, Identity, MethodLayout, Request, Response, ServerHandle, Status,
     layer::BearerLayer,
     metrics::CallTimer,
-    workspace::{Codecs, Destination, SentRequests, warning_due},
+    workspace::{Codecs, Destination, SentRequests},
 };
 use tokio::time::Instant;
 
 use super::{
+    attempt::with_token,
     broadcast::Broadcast,
     call::ClientShared,
     call_report::{CallReport, ReportCallback},
@@ -170,6 +171,8 @@ pub struct ResilientClient {
     own_server: Arc<OwnServer>,
     /// It is not in `options`, because the metadata of a call replaces theirs, and `Debug` prints it.
     token: Option<BearerLayer>,
+    /// Whether the program has set `policy.ready_timeout`.
+    has_own_ready_timeout: bool,
 }
 
 impl ResilientClient {
@@ -200,6 +203,7 @@ impl ResilientClient {
             report_callback: None,
             own_server: Arc::default(),
             token: None,
+            has_own_ready_timeout: false,
         }
     }
 
@@ -229,7 +233,7 @@ impl ResilientClient {
     /// [`READY_TIMEOUT_DEFAULT`](Self::READY_TIMEOUT_DEFAULT).
     #[must_use]
     pub fn ready_timeout(&self, timeout: Duration) -> Self {
-        self.with_policy(|policy| policy.ready_timeout = timeout)
+        Self { has_own_ready_timeout: true, ..self.with_policy(|policy| policy.ready_timeout = timeout) }
     }
 
     /// Sets the maximum number of attempts per call, including the first one and hedges; at least 1. Default:
@@ -443,7 +447,8 @@ impl ResilientClient {
     {
         Ok(Broadcast::new(
             &self.shared,
-            self.complete(CallOptions::new()),
+            &self.options,
+            self.token.as_ref(),
             self.policy.ready_timeout,
             selector.parse()?,
             call,
@@ -525,7 +530,7 @@ impl ResilientClient {
         let mut client = self.clone();
         if let Some(components) = own_server.components.get() {
             // The components of a system start together, and each can have to load its data first.
-            if components.is_starting() && self.policy.ready_timeout == Self::READY_TIMEOUT_DEFAULT {
+            if components.is_starting() && !self.has_own_ready_timeout {
                 client.policy.ready_timeout = CallOptions::TIMEOUT_DEFAULT;
             }
 
@@ -552,15 +557,7 @@ impl ResilientClient {
     /// Adds the options and the token of this client to those of a call.
     #[inline]
     fn complete(&self, options: CallOptions) -> CallOptions {
-        let mut options = options.or(&self.options);
-
-        if let Some(token) = &self.token
-            && let Err(error) = token.add_token(&mut options)
-            && let Some(suppressed) = warning_due("call without token", "")
-        {
-            tracing::warn!(%error, suppressed, "sending a call without its bearer token");
-        }
-        options
+        with_token(options.or(&self.options), self.token.as_ref())
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {

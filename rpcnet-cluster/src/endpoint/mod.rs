@@ -361,7 +361,7 @@ impl Endpoint {
         *self.first_store.get().or_else(|| store().map(|store| self.first_store.get_or_init(|| store)))?
     }
 
-    /// Returns what the worker has announced about its generic services, or `None` if it needs a connection for that.
+    /// Returns what the worker has announced about its services, or `None` if it needs a connection for that.
     pub(crate) fn server_types(&self) -> Option<Cow<'_, ServerTypes>> {
         // A restarted member gets a new endpoint. An address in a list can lead to another program after a restart.
         if self.instance.generation == Instance::UNKNOWN_GENERATION {

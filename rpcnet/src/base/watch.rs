@@ -67,6 +67,10 @@ impl<T> Sender<T> {
         is_modified
     }
 
+    pub fn is_closed(&self) -> bool {
+        self.inner.is_closed()
+    }
+
     pub async fn closed(&self) {
         self.inner.closed().await;
     }

@@ -54,6 +54,11 @@ pub enum TypeMatch {
 pub struct ServerTypes(pub(crate) MethodVersions);
 
 impl ServerTypes {
+    /// Returns false if the server has listed its services, and this one is not among them.
+    pub fn may_serve(&self, service: &str) -> bool {
+        Fact::served(service).is_in(&self.0) || !Fact::lists_services().is_in(&self.0)
+    }
+
     /// Compares the types of a client with those of the server.
     pub fn compare(&self, types: &TypeArguments) -> TypeMatch {
         types.compare(&self.0)
@@ -78,6 +83,11 @@ impl Fact {
     /// The server has a service with this name.
     pub(crate) fn served(service: &str) -> Self {
         Self::new(service, "served")
+    }
+
+    /// The earlier facts name all services of the server.
+    pub(crate) fn lists_services() -> Self {
+        Self::new("rpcnet", "lists services")
     }
 
     pub(crate) fn is_in(self, server: &MethodVersions) -> bool {

@@ -186,17 +186,11 @@ pub struct BearerTokens {
 impl BearerTokens {
     /// Takes pairs of a caller's name and its token.
     pub fn new<'a>(tokens: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TokenError> {
-        let mut accepted = Self { key: Uuid::new_v4().as_u64_pair(), accepted: Vec::new() };
-        for (caller, token) in tokens {
-            accepted.add(caller, token)?;
-        }
-        Ok(accepted)
-    }
-
-    /// Accepts a further token.
-    pub fn add(&mut self, caller: &str, token: &str) -> Result<(), TokenError> {
-        self.accepted.push((hash_token(self.key, parse_token(token)?), Identity::new(caller)));
-        Ok(())
+        let key = Uuid::new_v4().as_u64_pair();
+        let accepted = tokens.into_iter().map(|(caller, token)| {
+            parse_token(token).map(|token| (hash_token(key, token), Identity::new(caller)))
+        });
+        Ok(Self { key, accepted: accepted.collect::<Result<_, _>>()? })
     }
 
     /// Returns the caller of each token.

@@ -88,6 +88,49 @@ async fn a_component_loads_from_another_one_without_gossip() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_component_loads_from_its_replica_without_gossip() {
+    let cluster = test_cluster();
+    let peer =
+        cluster.app("peer").var("RPCNET_WORKERS", "10.9.9.9:7001").start(catalog_worker).await.unwrap();
+
+    let cache = Arc::<OnceLock<u32>>::default();
+    let loaded = Arc::clone(&cache);
+    let catalog = move |app: App| {
+        let replicas = InventoryClient::new(app.client());
+        load(app.service(InventoryServer::new(Stock(3))), &loaded, async move { Ok(replicas.count().await?) })
+    };
+    let next = cluster.app("next").var("RPCNET_WORKERS", peer.rpc_addr());
+    next.start(async move |settings: AppBuilder| add(settings.bind().await?, "catalog", catalog).await)
+        .await
+        .unwrap();
+
+    assert_eq!(cache.get(), Some(&7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyed_call_at_the_start_skips_a_listed_worker_of_another_service() {
+    let cluster = test_cluster();
+    let other =
+        cluster.app("other").var("RPCNET_WORKERS", "10.9.9.9:7001").start(catalog_worker).await.unwrap();
+
+    let (log, id) = (Log::default(), cluster.request_id());
+    let written = Arc::clone(&log);
+    let import = move |app: App| {
+        let archive = ArchiveClient::new(app.client());
+        load(app, &Arc::default(), async move { Ok(archive.append(id, "imported".into()).await?) })
+    };
+    let shop = cluster.app("shop").var("RPCNET_WORKERS", other.rpc_addr()).start(
+        async move |settings: AppBuilder| {
+            let app = add(settings.bind().await?, "archive", |app| archive(app, written)).await?;
+            add(app, "import", import).await
+        },
+    );
+
+    shop.await.unwrap().drain().await.unwrap();
+    assert_eq!(*log.lock(), ["imported"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_gets_no_call_from_outside_before_all_components_are_ready() {
     let cluster = test_cluster();
     let member = cluster.app("member").start(AppBuilder::join).await.unwrap();

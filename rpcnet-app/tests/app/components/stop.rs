@@ -2,6 +2,7 @@
 
 use std::future::pending;
 
+use rpcnet::StreamSender;
 use tokio::time::Instant;
 
 use super::*;
@@ -173,26 +174,113 @@ async fn a_job_that_ignores_the_stop_does_not_keep_that_of_another_component_fro
     assert_eq!(*log.lock(), ["0"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_client_that_the_program_takes_afterwards_does_not_change_the_order() {
+    let (app, log) = with_archive(bind().await, false, |app| flusher(app, 1, Duration::ZERO)).await;
+    drop(app.client());
+
+    app.run_until(sleep(SECOND)).await.unwrap();
+    assert_eq!(*log.lock(), ["0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_caller_does_not_take_the_time_of_other_jobs() {
+    let slow = |app: App| {
+        app.job(|stop| async move {
+            stop.await;
+            sleep(8 * SECOND).await;
+            Ok(())
+        })
+    };
+    let app = TestNetwork::new().app(1, &[("RPCNET_DRAIN_SECONDS", "5")]).bind().await.unwrap();
+    let app = add(app, "reports", |app| slow(app.service(ReportsServer::new(SlowReports)))).await.unwrap();
+    let app = add(app, "front", |app| {
+        drop(app.client());
+        slow(app)
+    });
+
+    app.await.unwrap().run_until(sleep(SECOND)).await.unwrap();
+}
+
+async fn replica(settings: AppBuilder, log: Log) -> rpcnet::Result<App> {
+    let app = add(settings.bind().await?, "archive", |app| archive(app, log)).await?;
+    add(app, "search", |app| flusher(app, 1, Duration::ZERO)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_that_stop_together_flush_to_their_own_components() {
+    let (cluster, log) = (test_cluster(), Log::default());
+    let first = cluster.app("shop-1").start(|settings| replica(settings, Arc::clone(&log))).await.unwrap();
+    let second = cluster.app("shop-2").start(|settings| replica(settings, Arc::clone(&log))).await.unwrap();
+    cluster.converged().await;
+
+    let (first, second) = tokio::join!(first.drain(), second.drain());
+    assert_eq!([first.unwrap().calls_aborted, second.unwrap().calls_aborted], [0, 0]);
+    assert_eq!(*log.lock(), ["0", "0"]);
+}
+
+struct SlowArchive(ArchiveService);
+
+impl Archive for SlowArchive {
+    async fn append(&self, request_id: Uuid, entry: String) -> rpcnet::Result<()> {
+        sleep(3 * SECOND).await;
+        self.0.append(request_id, entry).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_call_ends_before_the_jobs_of_its_component_stop_in_a_worker_that_is_not_ready() {
+    let (log, (writer, mut entries)) = (Log::default(), mpsc::unbounded_channel());
+    let written = Arc::clone(&log);
+    let archive = |app: App| {
+        app.service(ArchiveServer::new(SlowArchive(ArchiveService(writer)))).job(|stop| async move {
+            stop.await;
+            written.lock().extend(entries.try_recv());
+            Ok(())
+        })
+    };
+    let import = |app: App| {
+        let archive = ArchiveClient::new(app.client());
+        app.task(async move { archive.append(Uuid::from_u128(1), "late".into()).await.unwrap() })
+    };
+
+    let app = add(add(bind().await, "archive", archive).await.unwrap(), "import", import).await.unwrap();
+    let app = add(app, "model", |app| load_for(app, 2 * SECOND)).await.unwrap();
+    app.run_until(sleep(SECOND)).await.unwrap();
+    assert_eq!(*log.lock(), ["late"]);
+}
+
 #[rpc_trait]
 trait Changes {
     #[rpc(read, resume = "after")]
     async fn follow(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
 }
 
-struct EachSecond;
+/// Passes each stream to a task of its component.
+struct Subscriptions(mpsc::UnboundedSender<(StreamSender<u64>, u64)>);
 
-impl Changes for EachSecond {
+impl Changes for Subscriptions {
     async fn follow(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>> {
         let (sender, changes) = Streaming::channel(1);
-        tokio::spawn(async move {
-            let mut number = after.map_or(0, |after| after + 1);
-            while sender.send(number).await.is_ok() {
-                number += 1;
-                sleep(SECOND).await;
-            }
-        });
+        self.0.send((sender, after.map_or(0, |after| after + 1))).map_err(|_| "the task has ended")?;
         Ok(changes)
     }
+}
+
+fn changes(app: App) -> App {
+    let (subscriptions, mut opened) = mpsc::unbounded_channel();
+
+    app.service(ChangesServer::new(Subscriptions(subscriptions))).task(async move {
+        let mut feeds = tokio::task::JoinSet::new();
+        while let Some((sender, mut number)) = opened.recv().await {
+            feeds.spawn(async move {
+                while sender.send(number).await.is_ok() {
+                    number += 1;
+                    sleep(SECOND).await;
+                }
+            });
+        }
+    })
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,7 +302,7 @@ async fn a_job_follows_a_stream_of_another_component_until_it_stops() {
             })
         };
         let app = add(bind().await, "search", follower).await.unwrap();
-        let app = add(app, "catalog", |app| app.service(ChangesServer::new(EachSecond))).await.unwrap();
+        let app = add(app, "catalog", changes).await.unwrap();
 
         assert_eq!(app.run_until(sleep(10 * SECOND)).await.unwrap().calls_aborted, 0);
     }

@@ -162,3 +162,22 @@ async fn the_error_for_two_types_in_one_server_shows_how_to_name_them() {
         &["Repo/get", "#[rpc_trait(name = T::SERVICE)]"],
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_starting_component_waits_for_the_worker_of_its_type() {
+    let (cluster, (sender, deleted)) = (new_cluster(), tokio::sync::oneshot::channel());
+    let users = async |app: App| {
+        let products = RepoClient::<Product, _>::new(app.client());
+        let app = app.task(async move { sender.send(products.delete(1).await).unwrap() });
+        Ok(with_table::<User>(app, "users"))
+    };
+    let stuck = async |app: App| Ok(app.ready_when("model", || std::future::ready(Err("still loading"))));
+
+    let _shop = cluster.app("shop").spawn(async move |settings: rpcnet_app::AppBuilder| {
+        settings.bind().await?.component("users", users).await?.component("model", stuck).await
+    });
+    tokio::time::sleep(SECOND).await;
+
+    let _products = start_table::<Product>(&cluster, "products").await;
+    assert_eq!(deleted.await.unwrap().unwrap(), "products");
+}

@@ -1,23 +1,25 @@
 //! Lets a process call its server before that accepts other clients, and after it has drained.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::acceptor::LocalCalls;
 use crate::{
     base::{Status, watch},
     call::{DrainNotice, GracePeriod, Request, Response},
+    descriptor::TypeMatch,
     server::dispatcher::RequestDispatcher,
     transport::{Identity, Peer},
 };
 
 /// Keeps the services of a server alive for its [`OwnCalls`]. Dropping it aborts them.
 ///
-/// These calls do not take part in the drain of the server: it neither notifies them nor waits for them.
+/// The drain of the server does not notify these calls, and waits only for those that run detached, as keyed ones do.
 #[derive(Debug)]
 pub struct OwnPort {
     calls: OwnCalls,
     _dispatcher: Arc<RequestDispatcher>,
-    _grace: watch::Sender<Option<GracePeriod>>,
+    grace: watch::Sender<Option<GracePeriod>>,
+    resumable_calls: watch::Sender<()>,
 }
 
 /// The client side of an [`OwnPort`].
@@ -26,16 +28,26 @@ pub struct OwnCalls(Arc<LocalCalls>);
 
 impl OwnPort {
     pub(crate) fn new(dispatcher: &Arc<RequestDispatcher>) -> Self {
-        let grace = watch::Sender::new(None);
-        let notice = DrainNotice { grace: grace.subscribe(), resumable_calls: watch::Sender::new(()) };
+        let (grace, resumable_calls) = (watch::Sender::new(None), watch::Sender::new(()));
+        let notice = DrainNotice { grace: grace.subscribe(), resumable_calls: resumable_calls.clone() };
 
         let calls = OwnCalls(Arc::new(LocalCalls::new(dispatcher, notice)));
-        Self { calls, _dispatcher: Arc::clone(dispatcher), _grace: grace }
+        Self { calls, _dispatcher: Arc::clone(dispatcher), grace, resumable_calls }
     }
 
     /// Returns a handle for calls, which does not keep the services alive.
     pub fn calls(&self) -> OwnCalls {
         self.calls.clone()
+    }
+
+    /// Returns whether a call has an open stream that its client can resume.
+    pub fn has_resumable_streams(&self) -> bool {
+        !self.resumable_calls.is_closed()
+    }
+
+    /// Notifies the running calls that the port closes after this time.
+    pub fn announce_drain(&self, grace: Duration) {
+        self.grace.send_replace(Some(GracePeriod::from_now(grace)));
     }
 }
 
@@ -46,6 +58,16 @@ impl Drop for OwnPort {
 }
 
 impl OwnCalls {
+    /// Returns whether the call belongs to a generic service that this server has for other types.
+    pub fn has_other_types(&self, request: &Request) -> bool {
+        let (Some(types), Some(dispatcher)) =
+            (request.options.get_type_arguments(), self.0.dispatcher.upgrade())
+        else {
+            return false;
+        };
+        types.compare(&dispatcher.methods) == TypeMatch::Other
+    }
+
     /// Runs a call. The layers, the access rules and the limits of the server apply.
     pub async fn invoke(
         &self,

@@ -125,10 +125,10 @@ impl Router {
     pub(crate) fn method_versions(&self) -> MethodVersions {
         let versions = self.methods.iter().filter_map(|(id, route)| Some((*id, route.method?.fingerprint)));
 
-        let mut facts = Vec::new();
+        let mut facts = Vec::from_iter(self.service_names().iter().map(|service| Fact::served(service)));
+        facts.push(Fact::lists_services());
         for (service, _) in self.services.lock().iter() {
             let types = service.methods.first().and_then(|method| method.type_arguments);
-            facts.push(Fact::served(service.name));
             facts.extend(types.into_iter().flat_map(TypeArguments::facts));
         }
         MethodVersions::new(versions.chain(facts.into_iter().map(Fact::into_version))).with_named(true)
