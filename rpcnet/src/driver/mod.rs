@@ -7,6 +7,7 @@
 //! System calls are the largest cost of a small call. For this reason, all calls to a server share one
 //! connection by default, and with it one buffer and one write.
 
+mod pause_check;
 mod queued_bytes;
 pub(crate) mod streams;
 
@@ -14,7 +15,7 @@ use std::{
     io,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
@@ -22,6 +23,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, trace};
 
+use self::pause_check::PauseCheck;
 pub(crate) use self::queued_bytes::QueuedBytes;
 use crate::{
     base::WriteBatch,
@@ -130,6 +132,8 @@ pub(crate) struct ConnectionDriver<H: ConnectionHandler> {
     /// Whether the task has yielded to other tasks since it was woken.
     has_yielded: bool,
     overdue: OverdueTimers,
+    /// `None` unless this is a client whose runtime can pause.
+    pause_check: Option<PauseCheck>,
     /// When the unused memory of the connection is freed. `None` if nothing was sent or received since the last time.
     release_buffers_at: Option<Instant>,
 }
@@ -172,6 +176,7 @@ enum PollState {
 impl<H: ConnectionHandler> ConnectionDriver<H> {
     pub(crate) fn new(stream: BoxStream, shared: Arc<SharedConnection<H::RoleState>>, handler: H) -> Self {
         let timer = Box::pin(tokio::time::sleep_until(Instant::now()));
+        let pause_check = PauseCheck::new(shared.lock().connection.role());
         Self {
             shared,
             handler,
@@ -180,6 +185,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             has_yielded: false,
             release_buffers_at: None,
             overdue: OverdueTimers::default(),
+            pause_check,
         }
     }
 
@@ -191,10 +197,13 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
 
     fn handle_read_buffer(&mut self) {
         self.schedule_buffer_release();
-        let now = Instant::now().into_std();
+        let now = Instant::now();
+        if let Some(check) = &mut self.pause_check {
+            check.handle_received(now);
+        }
 
         let mut state = self.shared.lock();
-        state.connection.handle_bytes(now, self.buffered_io.read_buffer());
+        state.connection.handle_bytes(now.into_std(), self.buffered_io.read_buffer());
         self.handler.handle_outputs(state);
     }
 
@@ -262,6 +271,22 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         self.has_yielded = true;
         cx.waker().wake_by_ref();
         true
+    }
+
+    /// Reads what has arrived while the runtime may have been paused. Ready when the driver can write.
+    fn poll_pause_check(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(check) = &mut self.pause_check else { return Poll::Ready(()) };
+
+        // A blocked write continues only after the runtime has polled the socket.
+        let starts_write = || !self.buffered_io.is_writing() && self.shared.lock().connection.has_transmit();
+        if ready!(check.poll_must_read(cx, starts_write)) {
+            for _ in 0..READS_PER_POLL {
+                if self.read(cx).is_none() || self.shared.lock().connection.is_closed() {
+                    break;
+                }
+            }
+        }
+        Poll::Ready(())
     }
 
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -473,6 +498,7 @@ impl<H: ConnectionHandler> Future for ConnectionDriver<H> {
         if this.yield_once(cx) {
             return Poll::Pending;
         }
+        ready!(this.poll_pause_check(cx));
         this.poll_transport(cx)
     }
 }
