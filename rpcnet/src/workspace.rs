@@ -99,6 +99,9 @@ pub use crate::base::{lasting::LastingFault, log_limit::warning_due};
 // receivers of `watch` wake in a fixed order, so that a test can repeat a run from its seed.
 pub use crate::base::{task, watch};
 
+// Shared clients. `rpcnet-cluster` keeps the tasks of a registry running for the callers of all runtimes.
+pub use crate::base::background::{Movable, SharedTask};
+
 // Shared limits. `rpcnet-http` and `rpcnet-app` divide the open files of the process among its ports, and
 // `rpcnet-http` reserves capacity for other callers as a server does.
 pub use crate::base::{open_files, reserve};

@@ -39,7 +39,11 @@ use rpcnet::{
         ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, task, text::Printable, watch,
     },
 };
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    runtime::{self, Handle},
+    sync::mpsc,
+    time::Instant,
+};
 use uuid::Uuid;
 
 use self::{last_errors::LastErrors, missing_methods::MissingMethods, reachability::Reachability};
@@ -148,8 +152,9 @@ pub(crate) struct Endpoint {
 #[derive(Debug, Default)]
 struct EndpointState {
     reachability: Reachability,
-    /// The result of the running connection attempt, for all calls that wait for it.
-    connecting: Option<watch::Receiver<Option<ConnectResult>>>,
+    /// The results of the running connection attempts, for the calls that wait for them. Each runtime has its own, because another
+    /// one can end or pause.
+    connecting: Vec<(runtime::Id, watch::Receiver<Option<ConnectResult>>)>,
     last_connect_error: Option<(Instant, ConnectError)>,
     /// When connecting first failed, after the worker was last reachable.
     failed_at: Option<std::time::Instant>,
@@ -180,13 +185,14 @@ pub(crate) enum Fault {
 #[derive(Debug)]
 struct ConnectGuard {
     endpoint: Arc<Endpoint>,
+    runtime: runtime::Id,
     /// Whether the endpoint has the result. Another connection attempt may already be running then.
     is_finished: bool,
 }
 
 impl ConnectGuard {
     fn finish(mut self, result: &ConnectResult) {
-        self.endpoint.handle_connect_result(result);
+        self.endpoint.handle_connect_result(self.runtime, result);
         self.is_finished = true;
     }
 }
@@ -194,7 +200,7 @@ impl ConnectGuard {
 impl Drop for ConnectGuard {
     fn drop(&mut self) {
         if !self.is_finished {
-            self.endpoint.state.lock().connecting = None;
+            self.endpoint.state.lock().end_connecting(self.runtime);
         }
     }
 }
@@ -487,7 +493,7 @@ impl Endpoint {
 
     /// Waits until the connection is open, at most until `deadline`.
     ///
-    /// All waiting calls share one connection attempt, which continues when a call is cancelled.
+    /// All waiting calls of a runtime share one connection attempt, which continues when a call is cancelled.
     pub(crate) async fn ready(self: &Arc<Self>, deadline: Instant) -> Result<(), Status> {
         if self.connected_process().is_some() {
             return Ok(());
@@ -502,7 +508,7 @@ impl Endpoint {
 
     /// Starts to open the connection, unless it is open or connecting has failed.
     pub(crate) fn connect_in_background(self: &Arc<Self>) {
-        if self.is_reachable.load(Ordering::Relaxed) && !self.channel.is_connected() {
+        if self.is_reachable.load(Ordering::Relaxed) && self.channel.connection_probe().is_none() {
             drop(self.connect_or_join());
         }
     }
@@ -511,7 +517,7 @@ impl Endpoint {
     pub(crate) fn probe_if_failed(self: &Arc<Self>) -> bool {
         let has_failed = self.state.lock().reachability.has_failed();
         // A stream can be read outside of a runtime.
-        if has_failed && !self.is_backing_off(now()) && tokio::runtime::Handle::try_current().is_ok() {
+        if has_failed && !self.is_backing_off(now()) && Handle::try_current().is_ok() {
             drop(self.connect_or_join());
         }
         !has_failed
@@ -523,17 +529,18 @@ impl Endpoint {
 
     /// Returns the running connection attempt or starts one. Returns the last error instead if it is recent.
     fn connect_or_join(self: &Arc<Self>) -> Result<watch::Receiver<Option<ConnectResult>>, ConnectError> {
+        let runtime = Handle::current().id();
         let mut state = self.state.lock();
-        if let Some(result) = &state.connecting {
+        if let Some((_, result)) = state.connecting.iter().find(|(id, _)| *id == runtime) {
             return Ok(result.clone());
         }
         if let Some(error) = state.recent_connect_error() {
             return Err(error);
         }
         let (sender, result) = watch::channel(None);
-        state.connecting = Some(result.clone());
+        state.connecting.push((runtime, result.clone()));
         drop(state);
-        let guard = ConnectGuard { endpoint: Arc::clone(self), is_finished: false };
+        let guard = ConnectGuard { endpoint: Arc::clone(self), runtime, is_finished: false };
         task::spawn(async move {
             let connected = guard.endpoint.channel.ready().await;
             guard.finish(&connected);
@@ -542,9 +549,9 @@ impl Endpoint {
         Ok(result)
     }
 
-    fn handle_connect_result(&self, result: &ConnectResult) {
+    fn handle_connect_result(&self, runtime: runtime::Id, result: &ConnectResult) {
         let mut state = self.state.lock();
-        state.connecting = None;
+        state.end_connecting(runtime);
         match result {
             Ok(()) => {
                 state.last_records = self.channel.server_records();
@@ -610,6 +617,10 @@ impl Endpoint {
 }
 
 impl EndpointState {
+    fn end_connecting(&mut self, runtime: runtime::Id) {
+        self.connecting.retain(|(id, _)| *id != runtime);
+    }
+
     /// Returns the last connect error if another attempt is not worthwhile yet. A probe always connects.
     fn recent_connect_error(&self) -> Option<ConnectError> {
         let (failed_at, error) = self.last_connect_error.as_ref()?;
@@ -677,8 +688,9 @@ mod tests {
     async fn a_connection_attempt_without_a_result_permits_another() {
         let endpoint = test_endpoint();
         let (sender, result) = watch::channel(None);
-        endpoint.state.lock().connecting = Some(result);
-        drop((ConnectGuard { endpoint: Arc::clone(&endpoint), is_finished: false }, sender));
+        let runtime = Handle::current().id();
+        endpoint.state.lock().connecting.push((runtime, result));
+        drop((ConnectGuard { endpoint: Arc::clone(&endpoint), runtime, is_finished: false }, sender));
         let error =
             endpoint.ready(Instant::now() + Duration::from_secs(1)).await.expect_err("no server is running");
         assert!(error.message().contains("no server is listening"), "{error}");

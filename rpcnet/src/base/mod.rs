@@ -1,5 +1,6 @@
 //! The values that all other modules use: errors, ids, metadata, the trace context, time and typed text. Uses no other module.
 
+pub(crate) mod background;
 pub(crate) mod causes;
 mod error;
 pub(crate) mod error_text;

@@ -1,6 +1,10 @@
 //! Wakes calls that wait because their connection has reached a limit.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    pin::Pin,
+    sync::atomic::{AtomicUsize, Ordering},
+    task::{Context, Poll},
+};
 
 use tokio::sync::{Notify, futures::Notified};
 
@@ -19,11 +23,11 @@ pub(super) struct CapacityWaiters {
     freed: [Notify; 12],
 }
 
-/// Counts a call as waiting until it is dropped.
+/// Completes when capacity may be free. Counts a call as waiting until it is dropped.
 #[derive(Debug)]
 pub(super) struct CapacityWaiter<'a> {
     waiters: &'a CapacityWaiters,
-    queue: usize,
+    freed: Pin<Box<Notified<'a>>>,
 }
 
 impl CapacityWaiters {
@@ -38,15 +42,20 @@ impl CapacityWaiters {
 
         // The highest priority is woken first.
         let rank = Priority::High as usize - priority as usize;
-        CapacityWaiter {
-            waiters: self,
-            queue: 4 * rank + 2 * usize::from(has_streams) + usize::from(is_large),
-        }
+        let queue = 4 * rank + 2 * usize::from(has_streams) + usize::from(is_large);
+
+        let mut freed = Box::pin(self.freed[queue].notified());
+        freed.as_mut().enable();
+        CapacityWaiter { waiters: self, freed }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.count.load(Ordering::SeqCst) == 0
     }
 
     /// Wakes one call of each kind.
     pub(super) fn notify_one(&self) {
-        if self.count.load(Ordering::SeqCst) > 0 {
+        if !self.is_empty() {
             self.freed.iter().for_each(Notify::notify_one);
         }
     }
@@ -58,9 +67,22 @@ impl CapacityWaiters {
 }
 
 impl CapacityWaiter<'_> {
-    /// Returns a future that completes when capacity may be free. Enable it before the call checks the capacity.
-    pub(super) fn freed(&self) -> Notified<'_> {
-        self.waiters.freed[self.queue].notified()
+    /// Waits for an event of either connection.
+    pub(super) async fn or(self, other: Option<Self>) {
+        let Some(other) = other else { return self.await };
+        tokio::select! {
+            biased;
+            () = self => {}
+            () = other => {}
+        }
+    }
+}
+
+impl Future for CapacityWaiter<'_> {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        self.freed.as_mut().poll(cx)
     }
 }
 
@@ -72,18 +94,16 @@ impl Drop for CapacityWaiter<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
     use super::*;
 
     #[test]
     fn a_waiting_call_with_streams_does_not_use_up_the_event_of_another_call() {
         let waiters = CapacityWaiters::default();
-        let (with_streams, without_streams) = (
+        let (with_streams, without_streams) = &mut (
             waiters.register(true, false, Priority::Normal),
             waiters.register(false, false, Priority::Normal),
         );
-        let (mut first, mut second) = (pin!(with_streams.freed()), pin!(without_streams.freed()));
+        let (first, second) = (&mut with_streams.freed, &mut without_streams.freed);
         assert!(!first.as_mut().enable() && !second.as_mut().enable(), "there was no event");
         waiters.notify_one();
         assert!(first.as_mut().enable() && second.as_mut().enable(), "both calls are woken");

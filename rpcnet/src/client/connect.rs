@@ -2,9 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::connection::ClientConnection;
+use tokio::runtime::Handle;
+
+use super::{capacity::CapacityWaiters, connection::ClientConnection};
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, Status, background},
     transport::{Address, Transport, resolver::is_resolving},
     wire::{CloseReason, Connection, Limits, Role},
 };
@@ -102,9 +104,21 @@ pub(super) struct Connector {
     /// Whether connecting fails at once if the server does not serve yet.
     pub(super) skips_starting: bool,
     pub(super) compression: bool,
+    /// Whether the connections run in the background runtime instead of that of the caller.
+    pub(super) is_in_background: bool,
+    /// The calls that wait for these connections, if they are further ones for streams.
+    pub(super) stream_waiters: Option<Arc<CapacityWaiters>>,
 }
 
 impl Connector {
+    /// Returns the runtime in which [`connect`](Self::connect) must run.
+    pub(super) fn runtime(&self) -> Result<Handle, ConnectError> {
+        if !self.is_in_background {
+            return Ok(Handle::current());
+        }
+        background::runtime().cloned().map_err(|error| self.dial_error(error))
+    }
+
     /// Opens a connection and waits for the handshake.
     pub(super) async fn connect(&self) -> Result<Arc<ClientConnection>, ConnectError> {
         let (address, timeout) = (self.address.clone(), self.timeout);
@@ -117,13 +131,16 @@ impl Connector {
 
     /// Returns the error for an attempt whose task ended without a result.
     pub(super) fn task_aborted_error(&self) -> ConnectError {
-        let cause = Arc::new(std::io::Error::other("the task that opens the connection was aborted"));
-        ConnectError::Dial { address: self.address.clone(), cause }
+        self.dial_error(std::io::Error::other("the task that opens the connection was aborted"))
+    }
+
+    fn dial_error(&self, cause: std::io::Error) -> ConnectError {
+        ConnectError::Dial { address: self.address.clone(), cause: Arc::new(cause) }
     }
 
     async fn connect_without_timeout(&self) -> Result<Arc<ClientConnection>, ConnectError> {
         let address = || self.address.clone();
-        let dial_error = |error| ConnectError::Dial { address: address(), cause: Arc::new(error) };
+        let dial_error = |error| self.dial_error(error);
         self.address.check_connectable().map_err(dial_error)?;
         let stream = self.transport.connect(&self.address).await.map_err(dial_error)?;
 
@@ -132,7 +149,7 @@ impl Connector {
                 .keyed_only(self.is_keyed_only)
                 .skip_starting(self.skips_starting)
                 .with_compression(self.compression);
-        let connection = ClientConnection::start(stream, address(), connection);
+        let connection = ClientConnection::start(stream, address(), connection, self.stream_waiters.clone());
 
         match std::future::poll_fn(|cx| connection.poll_handshake(cx)).await {
             Ok(()) => Ok(connection),

@@ -60,6 +60,7 @@ async fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
         Box::new(client),
         address,
         Connection::new(Role::Connector, limits, Instant::now()),
+        None,
     );
     let connection = Connection::new(Role::Acceptor, limits, Instant::now());
     (client, ScriptedServer { connection, stream: server, received: BytesMut::new() })
@@ -105,6 +106,7 @@ async fn an_unused_connection_closes_although_the_server_does_not_read() {
         Box::new(client),
         Address::from("10.0.0.1:80"),
         Connection::new(Role::Connector, Limits::default(), Instant::now()),
+        None,
     ));
     tokio::time::sleep(Duration::from_millis(1)).await;
     server.write_all(b"R").await.expect_err("the client has closed the connection");

@@ -98,8 +98,7 @@ pub enum CloseReason {
     ShutDown,
     /// The tokio runtime in which the connection was opened has shut down.
     ///
-    /// A connection stops with the runtime that opened it, also if other runtimes use the [`Channel`](crate::Channel). Calls
-    /// from other runtimes that were not sent open a new connection.
+    /// This fails only a call or stream that was started in that runtime, and is then awaited in another one.
     RuntimeShutDown,
     /// The connection has used all its stream ids (2⁴⁰ calls). A new connection is needed.
     StreamIdsExhausted,

@@ -11,9 +11,7 @@ use uuid::Uuid;
 use super::{
     super::connect::{ConnectError, Connector},
     Channel, Inner,
-    reconnecting::ReconnectingConnection,
-    reserve::Reserve,
-    stream_connections::StreamConnections,
+    connections::Connections,
 };
 use crate::{
     base::time::timeout_or_never,
@@ -63,6 +61,8 @@ impl ChannelBuilder {
             is_keyed_only: false,
             skips_starting: false,
             compression: cfg!(feature = "lz4"),
+            is_in_background: false,
+            stream_waiters: None,
         };
         Self { connector, connections: NonZeroUsize::MIN, options: CallOptions::new(), request_ids: None }
     }
@@ -149,19 +149,9 @@ impl ChannelBuilder {
     /// Creates a channel that connects when the first call is made.
     #[must_use]
     pub fn connect_lazy(self) -> Channel {
-        let address = self.connector.address.clone();
-        let connections = (0..self.connections.get())
-            .map(|_| ReconnectingConnection::new(self.connector.clone()))
-            .collect();
         let inner = Inner {
-            address,
-            connections,
-            stream_connections: StreamConnections::new(ReconnectingConnection::new(self.connector.clone())),
-            reserve: Reserve::new(ReconnectingConnection::new(self.connector.clone())),
-            keyed_connection: ReconnectingConnection::new(Connector {
-                is_keyed_only: true,
-                ..self.connector
-            }),
+            address: self.connector.address.clone(),
+            connections: Connections::new(self.connector, self.connections),
             next_index: AtomicUsize::new(0),
             request_ids: self.request_ids.unwrap_or_else(|| Arc::new(RequestIdTracker::<Uuid>::new())),
         };
@@ -185,7 +175,7 @@ impl Channel {
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_connection(&self) -> Self {
-        let connector = self.inner.connections[0].connector.clone();
+        let connector = self.inner.connections.connector().clone();
         ChannelBuilder { connector, ..Self::builder(self.address()) }.connect_lazy()
     }
 }

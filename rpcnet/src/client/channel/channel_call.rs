@@ -3,20 +3,21 @@
 use std::{borrow::BorrowMut, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::trace;
 
 use super::{
     super::{
-        capacity::CapacityWaiter,
+        capacity::{CapacityWaiter, CapacityWaiters},
         connection::{ClientConnection, RejectedCall, RejectionCause},
         in_flight::InFlightCall,
         invoker::CallInvoker,
     },
-    Channel, other_runtime,
-    reconnecting::ReconnectingConnection,
-    reserve::DisplacedCall,
+    Channel,
+    connections::ConnectionSet,
+    reserve::{DisplacedCall, Reserve},
     resumable,
+    stream_connections::StreamConnections,
 };
 use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
@@ -35,7 +36,8 @@ use crate::{
 /// the new connection can lead to another server that is shutting down.
 const RETRIES_MAX: u8 = 3;
 
-const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest pause before a call checks the reserve again, although no event has woken it.
+const RESERVE_PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// A call of a channel.
 #[derive(Debug)]
@@ -46,8 +48,6 @@ struct ChannelCall<'a> {
     deadline: Option<Instant>,
     /// `None` if the channel has not recorded the attempt of a keyed call.
     recorded_attempt: Option<SentAttempt>,
-    /// Whether the connection of the last attempt was opened in another runtime.
-    is_in_other_runtime: bool,
     /// The client's stream after it was passed to a connection.
     body: ReplayableBody,
     retry_count: u8,
@@ -84,7 +84,9 @@ impl CallInvoker for Channel {
     fn codecs(&self, method: Option<&MethodLayout>) -> Codecs {
         let allowed = self.options.codecs();
         let method = method.filter(|_| allowed.named);
-        method.and_then(|method| self.inner.connections[0].codecs_for(method)).unwrap_or(allowed)
+        method
+            .and_then(|method| self.inner.connections.find(|set| set.main[0].codecs_for(method)))
+            .unwrap_or(allowed)
     }
 
     #[inline]
@@ -138,7 +140,6 @@ impl Channel {
                 terms,
                 deadline: deadline.map(Instant::from_std),
                 recorded_attempt: None,
-                is_in_other_runtime: false,
                 body: ReplayableBody::default(),
                 retry_count: 0,
                 first_failure: None,
@@ -148,17 +149,9 @@ impl Channel {
             let mut attempt_at = now;
             let result = loop {
                 let result = match call.start(attempt_at).await {
-                    // Boxed, because they are rare and need memory for a timer.
+                    // Boxed, because it is rare and needs more memory.
                     Ok(sent) if let Some(mark) = call.request.options.get_resume_mark() => {
-                        Box::pin(resumable::await_response(
-                            sent,
-                            mark.clone(),
-                            call.deadline.filter(|_| call.is_in_other_runtime),
-                        ))
-                        .await
-                    }
-                    Ok(sent) if call.is_in_other_runtime => {
-                        Box::pin(other_runtime::await_response(sent, call.deadline)).await
+                        Box::pin(resumable::await_response(sent, mark.clone())).await
                     }
                     Ok(sent) => sent.await,
                     Err(status) => Err(status.into()),
@@ -189,11 +182,11 @@ impl Channel {
     }
 }
 
-impl ChannelCall<'_> {
+impl<'a> ChannelCall<'a> {
     /// Returns whether this channel retries the call if it does not run. A client of several servers does this itself, on
     /// another server, unless only this one has the record of the call.
     fn is_retried_here(&self) -> bool {
-        self.request.wait_for_capacity || self.request.prior_attempt.is_some() || self.is_in_other_runtime
+        self.request.wait_for_capacity || self.request.prior_attempt.is_some()
     }
 
     /// Prepares a further attempt if the call did not run and a new connection can help. Returns false otherwise.
@@ -242,48 +235,46 @@ impl ChannelCall<'_> {
             let message = "the deadline had passed before the call was sent";
             return Err(Status::new(Reason::DeadlineExceeded, Executed::No, message));
         }
-        let channel = self.channel;
-        let connection = channel.inner.next_connection();
+        let index = self.channel.inner.next_index();
         let started = std::future::poll_fn(|cx| {
-            Poll::Ready(connection.current().map(|current| self.try_start(now, current, cx)))
+            let current = self.channel.inner.connections.find(|set| set.main[index].current());
+            Poll::Ready(current.map(|current| self.try_start(now, current, cx)))
         });
         match started.await {
             Some(Ok(call)) => Ok(call),
             Some(Err(RejectedCall { status, cause: RejectionCause::InvalidCall })) => Err(status),
             // Boxed, because otherwise the future of every call would reserve the memory that connecting needs.
-            _ => Box::pin(self.connect_and_start(connection)).await,
+            _ => Box::pin(self.connect_and_start(index)).await,
         }
     }
 
-    /// Connects if necessary, and waits until the connection has capacity for the call.
-    async fn connect_and_start(
-        &mut self,
-        connection: &Arc<ReconnectingConnection>,
-    ) -> Result<InFlightCall, Status> {
+    /// Connects the main connection with this index if necessary, and waits until a connection has capacity for the call.
+    async fn connect_and_start(&mut self, index: usize) -> Result<InFlightCall, Status> {
         let started_at = Instant::now();
         // A stream can have no deadline, but must not wait forever.
         let give_up_at = self.deadline.unwrap_or(started_at + CallOptions::TIMEOUT_DEFAULT);
         loop {
-            let current = self.wait_for_connection(connection).await?;
+            let (set, current) = self.wait_for_connection(index).await?;
+
             let needs_room = self.request.streaming && current.needs_room_for_streams();
+            let further_freed = needs_room.then(|| self.register_at(set.streams.capacity()));
             if needs_room
                 && let Ok(Some(call)) =
-                    tokio::time::timeout_at(give_up_at, self.start_on_further_connection()).await
+                    timeout_at(give_up_at, self.start_on_further_connection(&set.streams)).await
             {
-                // This call may have used up the event that another one needs.
-                current.capacity().notify_one();
+                set.streams.wake_next();
                 return Ok(call);
             }
 
-            let waiter = self.register_at(&current);
-            let mut freed = std::pin::pin!(waiter.freed());
-            freed.as_mut().enable();
+            let freed = self.register_at(current.capacity());
             let now = Instant::now();
             let started =
                 std::future::poll_fn(|cx| Poll::Ready(self.try_start(now, current.clone(), cx))).await;
             let status = match started {
                 Ok(call) => {
                     current.capacity().notify_one();
+                    // This call may have used up the event that another one needs.
+                    set.streams.wake_next();
                     return Ok(call);
                 }
                 Err(rejected) if rejected.cause != RejectionCause::AtCapacity => return Err(rejected.status),
@@ -292,16 +283,18 @@ impl ChannelCall<'_> {
             if !self.request.wait_for_capacity {
                 return Err(status);
             }
+            // Other calls have taken the last streams since the check.
+            if !needs_room && self.request.streaming && current.needs_room_for_streams() {
+                continue;
+            }
 
-            // The end of a stream on a further connection does not wake this call.
-            let wake_at = if needs_room { give_up_at.min(now + ROOM_CHECK_INTERVAL) } else { give_up_at };
             let mut waits_since = now;
             let woken = tokio::select! {
                 biased;
-                woken = tokio::time::timeout_at(wake_at, freed) => woken,
-                Some(call) = self.start_in_reserve(&current, &mut waits_since) => return Ok(call),
+                woken = timeout_at(give_up_at, freed.or(further_freed)) => woken,
+                Some(call) = self.start_in_reserve(&set.reserve, &current, &mut waits_since) => return Ok(call),
             };
-            if woken.is_err() && wake_at == give_up_at {
+            if woken.is_err() {
                 let waited = started_at.elapsed();
                 return Err(status.with_context(format_args!("no capacity within {waited:?}")));
             }
@@ -309,20 +302,22 @@ impl ChannelCall<'_> {
         }
     }
 
-    fn register_at<'c>(&self, connection: &'c ClientConnection) -> CapacityWaiter<'c> {
+    fn register_at<'c>(&self, waiters: &'c CapacityWaiters) -> CapacityWaiter<'c> {
         let is_large =
             is_large_call(self.request.head(None, self.terms).encoded_len(), self.request.arguments_len());
-        connection.capacity().register(self.request.streaming, is_large, self.request.flow().0)
+        waiters.register(self.request.streaming, is_large, self.request.flow().0)
     }
 
     /// Waits until the reserve takes the call. Returns `None` if the call can only wait for `full`.
     async fn start_in_reserve(
         &mut self,
+        reserve: &Reserve,
         full: &ClientConnection,
         waits_since: &mut Instant,
     ) -> Option<InFlightCall> {
-        let reserve = &self.channel.inner.reserve;
         let started_at = Instant::now();
+        // The pauses double, so that a long backlog causes few checks.
+        let pause = || started_at.elapsed().max(RESERVE_PAUSE_MIN);
         loop {
             let displaced = DisplacedCall::new(self.request, self.terms, full)?;
             if !displaced.fits_empty_reserve() {
@@ -331,13 +326,13 @@ impl ChannelCall<'_> {
                     return None;
                 }
 
-                // Its caller can hold less later. The pauses double, so that a long backlog causes few checks.
-                tokio::time::sleep(started_at.elapsed().max(ROOM_CHECK_INTERVAL)).await;
+                // Its caller can hold less later.
+                sleep(pause()).await;
                 continue;
             }
 
             let Ok(connection) = reserve.connection.connect_unless_backing_off().await else {
-                tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+                sleep(pause()).await;
                 continue;
             };
             let connection = full.select_reserve(connection);
@@ -349,10 +344,7 @@ impl ChannelCall<'_> {
                 return None;
             }
 
-            let waiter = self.register_at(&connection);
-            let mut freed = std::pin::pin!(waiter.freed());
-            freed.as_mut().enable();
-
+            let freed = self.register_at(connection.capacity());
             let now = Instant::now();
             self.terms.add_wait(now - *waits_since);
             *waits_since = now;
@@ -367,14 +359,14 @@ impl ChannelCall<'_> {
             }
 
             // A call of a caller that holds more can use up the event that this one needs.
-            let _ = tokio::time::timeout(ROOM_CHECK_INTERVAL, freed).await;
+            let _ = timeout(pause(), freed).await;
         }
     }
 
     /// Starts a call with streams for which the channel's own connection has no room.
-    async fn start_on_further_connection(&mut self) -> Option<InFlightCall> {
+    async fn start_on_further_connection(&mut self, connections: &StreamConnections) -> Option<InFlightCall> {
         loop {
-            let further = self.channel.inner.stream_connections.find_room().await?;
+            let further = connections.find_room(self.request.wait_for_capacity).await?;
             let start =
                 std::future::poll_fn(|cx| Poll::Ready(self.try_start(Instant::now(), further.clone(), cx)));
 
@@ -389,43 +381,41 @@ impl ChannelCall<'_> {
     /// Waits for an open connection until the deadline.
     async fn wait_for_connection(
         &mut self,
-        connection: &Arc<ReconnectingConnection>,
-    ) -> Result<Arc<ClientConnection>, Status> {
-        let Some(deadline) = self.deadline else { return self.connect(connection).await };
-        tokio::time::timeout_at(deadline, self.connect(connection)).await.unwrap_or_else(|_| {
-            let last_error = connection.last_error();
+        index: usize,
+    ) -> Result<(&'a ConnectionSet, Arc<ClientConnection>), Status> {
+        let Some(deadline) = self.deadline else { return self.connect(index).await };
+        timeout_at(deadline, self.connect(index)).await.unwrap_or_else(|_| {
+            let last_error = self.channel.inner.connections.of_caller().main[index].last_error();
             let last_error = last_error.map(|error| format!("; last error: {error}")).unwrap_or_default();
             let message = format!("the deadline passed before the connection was open{last_error}");
             Err(Status::new(Reason::DeadlineExceeded, Executed::No, message))
         })
     }
 
-    /// Returns an open connection. With `wait_for_ready`, failed attempts to connect are repeated.
-    async fn connect(
-        &mut self,
-        connection: &Arc<ReconnectingConnection>,
-    ) -> Result<Arc<ClientConnection>, Status> {
+    /// Returns an open connection and its set. With `wait_for_ready`, failed attempts to connect are repeated.
+    async fn connect(&mut self, index: usize) -> Result<(&'a ConnectionSet, Arc<ClientConnection>), Status> {
         let may_have_record =
             self.request.request_id.is_some() && self.keyed_connection != KeyedConnectionUse::Rejected;
 
         loop {
-            let error = match connection.connect_unless_backing_off().await {
-                Ok(current) => return Ok(current),
+            let set = self.channel.inner.connections.of_caller();
+            let error = match set.main[index].connect_unless_backing_off().await {
+                Ok(current) => return Ok((set, current)),
                 Err(error) => error,
             };
 
             if may_have_record
                 && error.may_be_draining()
-                && let Ok(keyed) = self.channel.inner.keyed_connection.connect_unless_backing_off().await
+                && let Ok(keyed) = set.keyed.connect_unless_backing_off().await
             {
                 self.keyed_connection = KeyedConnectionUse::InUse;
-                return Ok(keyed);
+                return Ok((set, keyed));
             }
 
             if !self.request.options.get_wait_for_ready() {
                 return Err(error.into());
             }
-            connection.wait_for_backoff().await;
+            set.main[index].wait_for_backoff().await;
         }
     }
 
@@ -443,7 +433,6 @@ impl ChannelCall<'_> {
         if head.request_id.is_some() && !head.is_query() {
             head.retry = self.record_attempt(now, &connection);
         }
-        self.is_in_other_runtime = connection.is_in_other_runtime();
         let result = connection.start_call(now, &mut head, self.request.arguments(), cx.waker());
         match &result {
             Ok(call) => {

@@ -17,7 +17,7 @@ use super::{
     backoff::ReconnectBackoff,
 };
 use crate::{
-    base::{task, text::Printable, watch},
+    base::{background, task, text::Printable, watch},
     codec::Codecs,
     descriptor::MethodLayout,
 };
@@ -45,20 +45,27 @@ impl ReconnectingConnection {
         Arc::new(Self { connector, current: Mutex::default(), connecting: Mutex::default() })
     }
 
-    /// Returns the current connection, which may have closed.
+    /// Returns the current connection, which may have closed. Returns `None` if it belongs to another runtime.
     pub(super) fn current(&self) -> Option<Arc<ClientConnection>> {
-        self.current.lock().clone()
+        self.current.lock().clone().filter(|connection| connection.serves_caller())
     }
 
-    /// Returns the codecs of a call to the server, or `None` if there is no connection.
+    /// Returns the codecs of a call to the server, or `None` if the current task has no connection.
     #[inline]
     pub(super) fn codecs_for(&self, method: &MethodLayout) -> Option<Codecs> {
-        Some(method.codecs_for(self.current.lock().as_ref()?.server_methods()))
+        let current = self.current.lock();
+        let connection = current.as_ref().filter(|connection| connection.serves_caller())?;
+        Some(method.codecs_for(connection.server_methods()))
+    }
+
+    /// Returns the connection if it accepts calls of the current task, and the server responds.
+    pub(super) fn current_if_usable(&self) -> Option<Arc<ClientConnection>> {
+        self.usable_in_any_runtime().filter(|connection| connection.serves_caller())
     }
 
     /// Returns the connection if it accepts calls and the server responds. Removes a connection that accepts no calls, so that
     /// it closes after its last call.
-    pub(super) fn current_if_usable(&self) -> Option<Arc<ClientConnection>> {
+    pub(super) fn usable_in_any_runtime(&self) -> Option<Arc<ClientConnection>> {
         let mut current = self.current.lock();
         if current.as_ref()?.is_usable() {
             return current.clone();
@@ -66,6 +73,27 @@ impl ReconnectingConnection {
 
         current.take_if(|connection| !connection.is_open());
         None
+    }
+
+    /// Returns whether a runtime on which the current task cannot rely has opened the connection, or is opening it.
+    pub(super) fn belongs_to_other_runtime(&self) -> bool {
+        // Read first, because an attempt ends after it has set the connection.
+        let is_connecting = self.has_attempt(|runtime| !background::can_rely_on(runtime));
+
+        match &*self.current.lock() {
+            Some(connection) if connection.is_open() => !connection.serves_caller(),
+            _ => is_connecting,
+        }
+    }
+
+    /// Returns whether an attempt is in progress for which the current task can wait.
+    pub(super) fn is_connecting(&self) -> bool {
+        self.has_attempt(background::can_rely_on)
+    }
+
+    fn has_attempt(&self, is_in: impl Fn(runtime::Id) -> bool) -> bool {
+        let state = self.connecting.lock();
+        state.in_progress.iter().any(|(runtime, attempt)| attempt.has_changed().is_ok() && is_in(*runtime))
     }
 
     /// Removes the connection, which stays open for its calls.
@@ -85,7 +113,7 @@ impl ReconnectingConnection {
         if let Some(connection) = self.current_if_usable() {
             return Ok(connection);
         }
-        let mut attempt = self.start_connecting();
+        let mut attempt = self.start_connecting(&self.connector.runtime()?);
         let result = match attempt.wait_for(Option::is_some).await {
             Ok(Some(result)) => result,
             // The task has ended without a result: its runtime shut down, or the transport panicked.
@@ -129,24 +157,34 @@ impl ReconnectingConnection {
     ///
     /// The attempt runs in its own task. All calls that need the connection wait for it, and it continues if one of them is
     /// cancelled. Calls of another runtime start their own attempt, because this runtime may not be running.
-    fn start_connecting(self: &Arc<Self>) -> watch::Receiver<Option<ConnectResult>> {
+    fn start_connecting(self: &Arc<Self>, runtime: &Handle) -> watch::Receiver<Option<ConnectResult>> {
         let mut state = self.connecting.lock();
         // `has_changed` fails if the task has ended.
         state.in_progress.retain(|(_, attempt)| attempt.has_changed().is_ok());
-        let runtime = Handle::current().id();
-        if let Some((_, attempt)) = state.in_progress.iter().find(|(id, _)| *id == runtime) {
+        if let Some((_, attempt)) = state.in_progress.iter().find(|(id, _)| *id == runtime.id()) {
             return attempt.clone();
         }
         let (result_sender, attempt) = watch::channel(None);
-        state.in_progress.push((runtime, attempt.clone()));
-        let this = Arc::clone(self);
-        task::spawn(async move {
-            debug!(address = %this.connector.address, "connecting");
-            let result = this.connector.connect().await;
-            this.handle_connect_result(&result);
-            result_sender.send_replace(Some(result));
-        });
+        state.in_progress.push((runtime.id(), attempt.clone()));
+
+        let _entered = runtime.enter();
+        task::spawn(Arc::clone(self).run_attempt(result_sender));
         attempt
+    }
+
+    async fn run_attempt(self: Arc<Self>, result_sender: watch::Sender<Option<ConnectResult>>) {
+        debug!(address = %self.connector.address, "connecting");
+        let result = self.connector.connect().await;
+        self.handle_connect_result(&result);
+        result_sender.send_replace(Some(result));
+        // Its value would keep the connection open.
+        drop(result_sender);
+
+        // The woken call uses the new connection, or starts the next attempt.
+        if let Some(waiters) = &self.connector.stream_waiters {
+            self.wait_for_backoff().await;
+            waiters.notify_one();
+        }
     }
 
     fn handle_connect_result(&self, result: &ConnectResult) {

@@ -8,10 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{
-    super::{in_flight::InFlightCall, probe::ConnectionProbe, resume::schedule::IDLE_PROGRESS_TIME},
-    other_runtime,
-};
+use super::super::{in_flight::InFlightCall, probe::ConnectionProbe, resume::schedule::IDLE_PROGRESS_TIME};
 use crate::{
     base::{Executed, Reason, ResponseKind, ResumeMark, Status},
     call::{Failure, FailureKind, Reply},
@@ -23,15 +20,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits for the response, and watches its stream. `own_deadline` is that of a call whose connection is in another runtime.
-pub(super) async fn await_response(
-    call: InFlightCall,
-    mark: ResumeMark,
-    own_deadline: Option<Instant>,
-) -> Result<Reply, Failure> {
+/// Waits for the response, and watches its stream.
+pub(super) async fn await_response(call: InFlightCall, mark: ResumeMark) -> Result<Reply, Failure> {
     let connection = call.probe();
     let server = call.probe();
-    let mut reply = other_runtime::await_response(call, own_deadline).await.inspect_err(|failure| {
+    let mut reply = call.await.inspect_err(|failure| {
         if matches!(failure.kind, FailureKind::NotExecuted(_)) {
             mark.handle_not_executed();
         }

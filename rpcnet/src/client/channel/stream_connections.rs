@@ -4,7 +4,10 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::{super::connection::ClientConnection, reconnecting::ReconnectingConnection};
+use super::{
+    super::{capacity::CapacityWaiters, connect::Connector, connection::ClientConnection},
+    reconnecting::ReconnectingConnection,
+};
 
 /// With the default limits, a channel can have as many streams as one connection has calls.
 const FURTHER_CONNECTIONS_MAX: usize = 15;
@@ -15,22 +18,34 @@ pub(super) struct StreamConnections {
     opener: Arc<ReconnectingConnection>,
     /// Each connection closes after its last stream.
     connections: Mutex<Vec<Weak<ClientConnection>>>,
+    /// The calls that wait until any of them has room, or another one can be opened.
+    capacity: Arc<CapacityWaiters>,
 }
 
 impl StreamConnections {
-    pub(super) fn new(opener: Arc<ReconnectingConnection>) -> Self {
-        Self { opener, connections: Mutex::default() }
+    pub(super) fn new(connector: Connector) -> Self {
+        let capacity = Arc::<CapacityWaiters>::default();
+        let opener = ReconnectingConnection::new(Connector {
+            stream_waiters: Some(Arc::clone(&capacity)),
+            ..connector
+        });
+        Self { opener, connections: Mutex::default(), capacity }
+    }
+
+    pub(super) fn capacity(&self) -> &CapacityWaiters {
+        &self.capacity
     }
 
     /// Returns a connection with room for a stream. Returns `None` if there are too many, or if the server accepts no further one.
-    pub(super) async fn find_room(&self) -> Option<Arc<ClientConnection>> {
-        let mut usable = self.all();
-        usable.retain(|connection| connection.is_usable());
-
+    ///
+    /// With `waits_for_capacity`, it also returns `None` while a connection is being opened. Otherwise each new connection would wake
+    /// all waiting calls.
+    pub(super) async fn find_room(&self, waits_for_capacity: bool) -> Option<Arc<ClientConnection>> {
+        let usable = self.usable();
         if let Some(connection) = usable.iter().find(|connection| !connection.needs_room_for_streams()) {
             return Some(Arc::clone(connection));
         }
-        if usable.len() >= FURTHER_CONNECTIONS_MAX {
+        if usable.len() >= FURTHER_CONNECTIONS_MAX || waits_for_capacity && self.opener.is_connecting() {
             return None;
         }
         drop(usable);
@@ -42,8 +57,34 @@ impl StreamConnections {
         Some(opened)
     }
 
-    /// Returns the connections that are in use.
-    pub(super) fn all(&self) -> Vec<Arc<ClientConnection>> {
+    /// Wakes the next waiting call after one has started, unless all connections are full. It would then lose its place in the queue.
+    pub(super) fn wake_next(&self) {
+        if self.capacity.is_empty() {
+            return;
+        }
+
+        let usable = self.usable();
+        if usable.len() < FURTHER_CONNECTIONS_MAX
+            || usable.iter().any(|connection| !connection.needs_room_for_streams())
+        {
+            self.capacity.notify_one();
+        }
+    }
+
+    fn usable(&self) -> Vec<Arc<ClientConnection>> {
+        let mut connections = self.current();
+        connections.retain(|connection| connection.is_usable());
+        connections
+    }
+
+    /// Returns the connections that are in use, except those of other runtimes.
+    pub(super) fn current(&self) -> Vec<Arc<ClientConnection>> {
+        let mut connections = self.all();
+        connections.retain(|connection| connection.serves_caller());
+        connections
+    }
+
+    fn all(&self) -> Vec<Arc<ClientConnection>> {
         let mut connections = self.connections.lock();
         connections.retain(|connection| connection.strong_count() > 0);
         connections.iter().filter_map(Weak::upgrade).collect()

@@ -1,4 +1,4 @@
-//! Opens client connections. All of them share one UDP socket per IP version.
+//! Opens client connections. Those of one runtime share one UDP socket per IP version.
 
 use std::{
     io,
@@ -8,6 +8,10 @@ use std::{
 };
 
 use quinn::{ClientConfig, ConnectError, Connecting, Connection, Endpoint, crypto::rustls::QuicClientConfig};
+use tokio::{
+    runtime::{self, Handle},
+    task::JoinSet,
+};
 
 use super::{
     QuicInner,
@@ -22,6 +26,37 @@ use crate::transport::{
     any_address::connect_to_any,
     tls::{certificate, quic::ClientHandshakeConfig},
 };
+
+/// The UDP sockets for the outgoing connections of one runtime, which runs their tasks. Opened when they are first needed.
+#[derive(Debug)]
+pub(super) struct ClientEndpoints {
+    runtime: runtime::Id,
+    /// A task that ends with the runtime.
+    runtime_end: JoinSet<()>,
+    v4: Option<Endpoint>,
+    v6: Option<Endpoint>,
+}
+
+impl ClientEndpoints {
+    /// Returns the sockets of the current runtime, and closes those of runtimes that have ended.
+    fn of_current_runtime(all: &mut Vec<Self>) -> &mut Self {
+        all.retain_mut(|endpoints| endpoints.runtime_end.try_join_next().is_none());
+
+        let runtime = Handle::current().id();
+        let index = all.iter().position(|endpoints| endpoints.runtime == runtime).unwrap_or_else(|| {
+            let mut runtime_end = JoinSet::new();
+            runtime_end.spawn(std::future::pending());
+
+            all.push(Self { runtime, runtime_end, v4: None, v6: None });
+            all.len() - 1
+        });
+        &mut all[index]
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = Endpoint> {
+        self.v4.iter().chain(&self.v6).cloned()
+    }
+}
 
 pub(super) async fn connect(
     quic: &Arc<QuicInner>,
@@ -89,7 +124,8 @@ impl QuicInner {
         config: ClientConfig,
         server_name: &str,
     ) -> io::Result<(Connecting, Endpoint)> {
-        let mut endpoints = self.client_endpoints.lock();
+        let mut all = self.client_endpoints.lock();
+        let endpoints = ClientEndpoints::of_current_runtime(&mut all);
         let (shared, any_port) = match addr {
             SocketAddr::V4(_) => (&mut endpoints.v4, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))),
             SocketAddr::V6(_) => (&mut endpoints.v6, SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0))),
@@ -97,7 +133,7 @@ impl QuicInner {
         if let Some(endpoint) = shared {
             avoid_server_port(endpoint, addr, any_port)?;
             match endpoint.connect_with(config.clone(), addr, server_name) {
-                // The endpoint's task has ended, because its runtime shut down or its socket failed. Open a new one.
+                // The endpoint's task has ended, because its socket failed. Open a new one.
                 Err(ConnectError::EndpointStopping) => {}
                 result => return Ok((result.map_err(io::Error::other)?, endpoint.clone())),
             }

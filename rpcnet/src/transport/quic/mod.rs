@@ -13,11 +13,10 @@ mod window;
 use std::{io, sync::Arc};
 
 use parking_lot::Mutex;
-use quinn::Endpoint;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::builder::QuicBuilder;
-use self::builder::QuicSettings;
+use self::{builder::QuicSettings, dialer::ClientEndpoints};
 use super::{
     Address, BoxFuture, BoxStream, Identity, Listener, Transport, any_address::listen_on_any, tls::Tls,
 };
@@ -58,7 +57,7 @@ use super::{
 ///   [`connect_timeout`](crate::ChannelBuilder::connect_timeout) or
 ///   [`TlsBuilder::handshake_timeout`](super::tls::TlsBuilder::handshake_timeout), whichever is shorter. A server that is
 ///   shutting down rejects new connections immediately.
-/// - All connections of a client share one UDP socket, so a server sees them with the same peer address.
+/// - All connections of a client in one runtime share one UDP socket, so a server sees them with the same peer address.
 /// - All connections of a server share its port. The port is free again only when the last of them has ended.
 /// - Written data and the end of a connection are sent by tasks of your runtime, not by the operating system. Await
 ///   [`Quic::wait_idle`] before the process exits. Otherwise data can be lost, and peers notice the end only after
@@ -78,20 +77,13 @@ pub struct Quic {
 struct QuicInner {
     tls: Tls,
     settings: QuicSettings,
-    client_endpoints: Mutex<ClientEndpoints>,
+    client_endpoints: Mutex<Vec<ClientEndpoints>>,
     /// The number of listeners that are open or still have connections.
     open_listeners: watch::Sender<usize>,
     /// One permit for each dropped stream that still delivers data.
     linger_permits: Arc<Semaphore>,
     /// One permit for each byte by which windows can still grow.
     window_budget: Arc<Semaphore>,
-}
-
-/// The UDP sockets for outgoing connections, one per IP version. Opened when they are first needed.
-#[derive(Debug, Default)]
-struct ClientEndpoints {
-    v4: Option<Endpoint>,
-    v6: Option<Endpoint>,
 }
 
 impl Quic {
@@ -121,11 +113,9 @@ impl Quic {
     ///
     /// Await it before the process exits. It does not return while a channel is open or a server is running.
     pub async fn wait_idle(&self) {
-        let endpoints = {
-            let endpoints = self.inner.client_endpoints.lock();
-            [endpoints.v4.clone(), endpoints.v6.clone()]
-        };
-        for endpoint in endpoints.into_iter().flatten() {
+        let endpoints =
+            Vec::from_iter(self.inner.client_endpoints.lock().iter().flat_map(ClientEndpoints::all));
+        for endpoint in endpoints {
             endpoint.wait_idle().await;
         }
         let mut open_listeners = self.inner.open_listeners.subscribe();

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use quinn::{ClientConfig, Connection, crypto::rustls::QuicClientConfig};
+use quinn::{ClientConfig, Connection, Endpoint, crypto::rustls::QuicClientConfig};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::UdpSocket,

@@ -22,7 +22,12 @@ mod tests;
 mod trust;
 mod verify;
 
-use std::{fmt, io, net::IpAddr, sync::Arc, time::SystemTime};
+use std::{
+    fmt, io,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+    time::SystemTime,
+};
 
 use parking_lot::{Mutex, RwLock};
 use rustls::{
@@ -30,9 +35,11 @@ use rustls::{
     crypto::CryptoProvider,
     pki_types::{ServerName, UnixTime},
 };
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use webpki::KeyUsage;
+
+use crate::base::background::SharedTask;
 
 pub use self::{
     builder::TlsBuilder,
@@ -106,7 +113,7 @@ struct TlsInner {
     /// Passes new roots to the open connections. `None` unless they come from a file.
     trust_changes: Option<watch::Sender<Arc<Trust>>>,
     /// Reloads changed files. Started by the first connection or listener, because it needs a runtime.
-    reload_task: Mutex<Option<JoinHandle<()>>>,
+    reload_task: OnceLock<SharedTask>,
 }
 
 impl fmt::Debug for TlsInner {
@@ -164,7 +171,7 @@ impl Tls {
             loaded_config: RwLock::new(Arc::new(loaded)),
             contents_in_use: Mutex::new(contents),
             status: watch::Sender::new(status),
-            reload_task: Mutex::new(None),
+            reload_task: OnceLock::new(),
         };
 
         let inner = Arc::new(inner);
@@ -255,16 +262,11 @@ impl TlsInner {
         Arc::clone(&self.loaded_config.read())
     }
 
-    /// Starts the periodic reload and the check of the expiry, unless their task is running.
+    /// Starts the periodic reload and the check of the expiry, unless their task runs for the current runtime.
     fn start_reload_task(self: &Arc<Self>) {
-        let mut task = self.reload_task.lock();
-        // The task ends with its runtime. This call may run on a later one.
-        if task.as_ref().is_none_or(JoinHandle::is_finished) {
-            let interval = self.settings.reload_interval;
-            let reloads = reload::reload_periodically(Arc::downgrade(self), interval);
-            let logs = reload::log_expiry(Arc::downgrade(self), interval);
-            *task = Some(tokio::spawn(async { _ = tokio::join!(reloads, logs) }));
-        }
+        let interval = self.settings.reload_interval;
+        let spawn = || SharedTask::spawn(reload::ReloadTask { tls: Arc::downgrade(self), interval });
+        self.reload_task.get_or_init(spawn).keep_running();
     }
 
     /// Rejects development certificates for an address outside of the loopback interface.

@@ -13,6 +13,7 @@ use super::{
     loaded_config::{LoadedConfig, LocalCertificate, PemContents},
     pem::{Pem, PemText},
 };
+use crate::base::background::Movable;
 
 /// A program that calls `reload` itself can set an endless `reload_interval`.
 const EXPIRY_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -122,11 +123,25 @@ impl TlsInner {
     }
 }
 
+/// The task that reloads the files, and checks the expiry.
+pub(super) struct ReloadTask {
+    pub(super) tls: Weak<TlsInner>,
+    pub(super) interval: Duration,
+}
+
+impl Movable for ReloadTask {
+    async fn run(&mut self) {
+        let reloads = reload_periodically(self.tls.clone(), self.interval);
+        let logs = log_expiry(self.tls.clone(), self.interval);
+        tokio::join!(reloads, logs);
+    }
+}
+
 /// Reloads changed files every `interval`, until the last [`Tls`](super::Tls) handle is dropped.
 ///
 /// Compares the contents instead of watching the files: notifications do not cover every way to replace a file (a symbolic
 /// link that changes, a parent directory, a network volume), and reading three small files is cheap.
-pub(super) async fn reload_periodically(tls: Weak<TlsInner>, interval: Duration) {
+async fn reload_periodically(tls: Weak<TlsInner>, interval: Duration) {
     while tls.upgrade().is_some_and(|tls| tls.sources.has_files()) {
         tokio::time::sleep(interval).await;
         let Some(tls) = tls.upgrade() else { return };
@@ -136,7 +151,7 @@ pub(super) async fn reload_periodically(tls: Weak<TlsInner>, interval: Duration)
 }
 
 /// Checks the certificate in use, until the last handle is dropped.
-pub(super) async fn log_expiry(tls: Weak<TlsInner>, interval: Duration) {
+async fn log_expiry(tls: Weak<TlsInner>, interval: Duration) {
     // A program often loads its certificates before it has a log.
     tls.upgrade().inspect(|tls| tls.loaded_config().log_problems());
 

@@ -6,4 +6,4 @@ mod gateway;
 mod logs;
 mod lost;
 mod processes;
-mod runtimes;
+pub(crate) mod runtimes;

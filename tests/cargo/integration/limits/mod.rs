@@ -8,3 +8,4 @@ mod message_size;
 mod misbehaving_clients;
 mod overload;
 mod stream_windows;
+mod waiting_calls;

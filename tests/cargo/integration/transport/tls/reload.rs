@@ -6,6 +6,7 @@ use std::{path::PathBuf, time::Duration};
 use rpcnet::transport::tls::TlsError;
 
 use super::*;
+use crate::connections::runtimes::stopped_runtime;
 
 /// A temporary directory for the certificates of one process.
 pub(crate) struct CertificateDir(tempfile::TempDir);
@@ -125,6 +126,26 @@ async fn reports_invalid_files_until_they_are_valid() {
     folder.write_certificates(&own, &[&fixture.authority.roots()]);
     status.wait_for(|status| status.error.is_none()).await.unwrap();
     assert!(!tls.reload().unwrap(), "the previous certificates are still in use");
+}
+
+#[test]
+fn reloads_while_the_runtime_of_the_first_connection_is_idle() {
+    let (fixture, folder) = (TlsTestNetwork::new(), CertificateDir::new());
+    folder
+        .write_certificates(&fixture.authority.issue([SERVER_NAME]).unwrap(), &[&fixture.authority.roots()]);
+    let tls = tls_builder(&fixture, 1, &folder).reload_interval(Duration::from_millis(1)).build().unwrap();
+
+    let (first, main) = (stopped_runtime(), stopped_runtime());
+    for runtime in [&first, &main] {
+        let _ = runtime.block_on(Channel::builder("10.0.0.9:1").transport(tls.clone()).connect());
+    }
+
+    std::fs::write(folder.file("tls.crt"), "garbage").unwrap();
+    main.block_on(async {
+        let mut status = tls.status();
+        let reloaded = status.wait_for(|status| status.error.is_some());
+        tokio::time::timeout(Duration::from_secs(30), reloaded).await.unwrap().unwrap();
+    });
 }
 
 /// Kubernetes mounts a secret like this: the files are symlinks through a directory symlink, which it replaces.
