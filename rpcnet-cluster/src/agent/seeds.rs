@@ -116,6 +116,13 @@ impl Seeds {
         self.host_names.iter_mut().filter_map(take_if_due).collect()
     }
 
+    /// Makes the names of the running lookups due again, because their results are lost.
+    pub(crate) fn restart_lookups(&mut self) {
+        for host in self.host_names.values_mut() {
+            host.resolve_at.get_or_insert_with(Instant::now);
+        }
+    }
+
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.host_names.values().filter_map(|host| host.resolve_at).min()
     }

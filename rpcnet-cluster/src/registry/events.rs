@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rpcnet::workspace::watch;
+use rpcnet::workspace::{SharedTask, watch};
 
 use super::state::Snapshot;
 use crate::base::{ClusterEvent, Node, PublishedView, Subscription, View};
@@ -28,7 +28,7 @@ use crate::base::{ClusterEvent, Node, PublishedView, Subscription, View};
 pub struct RegistryEvents {
     subscription: Subscription<Arc<Snapshot>>,
     /// Keeps the task of the registry running.
-    _snapshots: watch::Receiver<Arc<Snapshot>>,
+    reader: RegistryReader,
 }
 
 impl RegistryEvents {
@@ -37,6 +37,7 @@ impl RegistryEvents {
     ///
     /// A subscriber that is more than 1024 events behind gets [`Lagged`](ClusterEvent::Lagged) and then all current nodes.
     pub async fn recv(&mut self) -> Option<ClusterEvent> {
+        self.reader.keep_task_running();
         self.subscription.recv().await
     }
 }
@@ -48,11 +49,13 @@ impl View for Arc<Snapshot> {
 }
 
 /// The reading end of a registry.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct RegistryReader {
     /// The same snapshot as in `view`. Calls read it here, so that they do not wait while events are sent.
-    pub(super) snapshots: watch::Receiver<Arc<Snapshot>>,
+    snapshots: watch::Receiver<Arc<Snapshot>>,
     view: Arc<PublishedView<Arc<Snapshot>>>,
+    /// The task of the publisher, if it can move to another runtime.
+    pub(super) task: Option<Arc<SharedTask>>,
 }
 
 /// The writing end of a registry. Dropping it ends the subscriptions.
@@ -67,7 +70,7 @@ pub(super) fn registry_channel() -> (RegistryPublisher, RegistryReader) {
     let (sender, receiver) = watch::channel(Arc::default());
     let view = PublishedView::new(Arc::default());
 
-    let reader = RegistryReader { snapshots: receiver, view: Arc::clone(&view) };
+    let reader = RegistryReader { snapshots: receiver, view: Arc::clone(&view), task: None };
     (RegistryPublisher { snapshots: sender, view }, reader)
 }
 
@@ -100,6 +103,20 @@ impl Drop for RegistryPublisher {
 
 impl RegistryReader {
     pub(super) fn subscribe(&self) -> RegistryEvents {
-        RegistryEvents { subscription: self.view.subscribe(), _snapshots: self.snapshots.clone() }
+        RegistryEvents { subscription: self.view.subscribe(), reader: self.clone() }
+    }
+
+    /// Returns the snapshots, which stay up to date for the runtime of the caller.
+    #[inline]
+    pub(super) fn snapshots(&self) -> &watch::Receiver<Arc<Snapshot>> {
+        self.keep_task_running();
+        &self.snapshots
+    }
+
+    #[inline]
+    fn keep_task_running(&self) {
+        if let Some(task) = &self.task {
+            task.keep_running();
+        }
     }
 }

@@ -23,6 +23,9 @@ use crate::{
 ///
 /// Implemented by cluster members, remote registries, static lists, and test doubles.
 pub(crate) trait EventSource: Send + 'static {
+    /// Whether the source can continue in another runtime. A node, or a stream of the program, has timers and sockets in its own.
+    const IS_MOVABLE: bool = false;
+
     /// Returns the next event, or `None` if there are no more. The first events announce the current nodes. Cancel-safe.
     fn recv(&mut self) -> impl Future<Output = Option<SourceEvent>> + Send;
 
@@ -31,6 +34,9 @@ pub(crate) trait EventSource: Send + 'static {
 
     /// Reports which server process a connection to the node leads to. Only sources that do not know the processes use it.
     fn handle_connected(&mut self, _node: NodeId, _process_id: Uuid) {}
+
+    /// Restarts the tasks of a movable source in the current runtime.
+    fn handle_moved(&mut self) {}
 
     /// Returns the channel for refreshes, if the source learns of changes only by asking for them.
     fn refresh_requests(&self) -> Option<RefreshRequests> {

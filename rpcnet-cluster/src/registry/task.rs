@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::workspace::task;
+use rpcnet::workspace::{Movable, SharedTask, task};
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
@@ -18,7 +18,9 @@ use crate::{balance::needs_subset, base::NodeId, endpoint::NodeReport};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The background task that applies events and publishes the result.
-pub(super) struct RegistryTask {
+pub(super) struct RegistryTask<S> {
+    source: S,
+    received_reports: mpsc::Receiver<NodeReport>,
     state: RegistryState,
     failed_workers: FailedWorkers,
     publisher: RegistryPublisher,
@@ -27,16 +29,19 @@ pub(super) struct RegistryTask {
     stale_since: Option<std::time::Instant>,
 }
 
-impl RegistryTask {
+impl<S: EventSource> RegistryTask<S> {
     /// Applies the events that `source` already has, and spawns the task for the further ones.
     pub(super) fn spawn(
-        mut source: impl EventSource,
+        mut source: S,
         state: RegistryState,
         subset_size: usize,
         received_reports: mpsc::Receiver<NodeReport>,
     ) -> RegistryReader {
-        let (publisher, reader) = registry_channel();
+        let (publisher, mut reader) = registry_channel();
+        let events = ready_events(&mut source);
         let mut task = Self {
+            source,
+            received_reports,
             state,
             failed_workers: FailedWorkers::default(),
             publisher,
@@ -44,41 +49,14 @@ impl RegistryTask {
             is_loading: false,
             stale_since: None,
         };
+        task.apply_events(events);
 
-        task.apply_events(ready_events(&mut source));
-        task::spawn(task.run(source, received_reports));
-        reader
-    }
-
-    /// Runs until the source ends or the last reader is dropped.
-    async fn run(mut self, mut source: impl EventSource, mut received_reports: mpsc::Receiver<NodeReport>) {
-        // Declared outside of `select!`, so that no event is lost when another branch completes first.
-        let mut batch = Vec::new();
-        let mut idle_check_at = Instant::now() + IDLE_TIMEOUT;
-        loop {
-            let is_large = needs_subset(self.publisher.snapshot().workers.len(), self.subset_size);
-            tokio::select! {
-                biased;
-                has_events = next_batch(&mut source, &mut batch) => {
-                    if !has_events {
-                        // No further workers can follow.
-                        self.is_loading = false;
-                        self.apply_events(Vec::new());
-                        break;
-                    }
-                    self.apply_events(std::mem::take(&mut batch));
-                }
-                Some(report) = received_reports.recv() => match report {
-                    NodeReport::Unreachable(node) => source.report_failure(node),
-                    NodeReport::Connected(node, process_id) => source.handle_connected(node, process_id),
-                },
-                () = tokio::time::sleep_until(idle_check_at), if is_large => {
-                    self.close_idle_connections();
-                    idle_check_at = Instant::now() + IDLE_TIMEOUT;
-                }
-                () = self.publisher.closed() => break,
-            }
+        if S::IS_MOVABLE {
+            reader.task = Some(Arc::new(SharedTask::spawn(task)));
+        } else {
+            task::spawn(async move { task.run().await });
         }
+        reader
     }
 
     /// Closes the connections that remain from earlier subsets and from broadcasts. Keeps the `subset_size` most recently used
@@ -139,6 +117,43 @@ impl RegistryTask {
         snapshot.workers.iter().for_each(|worker| worker.endpoint().set_draining(worker.is_draining()));
         self.publisher.publish(snapshot, cluster_events);
         drop(refresh_requests);
+    }
+}
+
+impl<S: EventSource> Movable for RegistryTask<S> {
+    /// Runs until the source ends or the last reader is dropped.
+    async fn run(&mut self) {
+        // Declared outside of `select!`, so that no event is lost when another branch completes first.
+        let mut batch = Vec::new();
+        let mut idle_check_at = Instant::now() + IDLE_TIMEOUT;
+        loop {
+            let is_large = needs_subset(self.publisher.snapshot().workers.len(), self.subset_size);
+            tokio::select! {
+                biased;
+                has_events = next_batch(&mut self.source, &mut batch) => {
+                    if !has_events {
+                        // No further workers can follow.
+                        self.is_loading = false;
+                        self.apply_events(Vec::new());
+                        break;
+                    }
+                    self.apply_events(std::mem::take(&mut batch));
+                }
+                Some(report) = self.received_reports.recv() => match report {
+                    NodeReport::Unreachable(node) => self.source.report_failure(node),
+                    NodeReport::Connected(node, process_id) => self.source.handle_connected(node, process_id),
+                },
+                () = tokio::time::sleep_until(idle_check_at), if is_large => {
+                    self.close_idle_connections();
+                    idle_check_at = Instant::now() + IDLE_TIMEOUT;
+                }
+                () = self.publisher.closed() => break,
+            }
+        }
+    }
+
+    fn handle_moved(&mut self) {
+        self.source.handle_moved();
     }
 }
 

@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use rpcnet::{Address, Channel, Status, Streaming, workspace::task};
+use rpcnet::{
+    Address, Channel, Status, Streaming,
+    workspace::{Movable, SharedTask},
+};
 use tokio::{
     sync::mpsc,
     task::JoinSet,
@@ -59,6 +62,7 @@ pub(super) type FeedEnds = mpsc::Sender<(Address, Status)>;
 #[derive(Debug)]
 pub(super) struct RemoteSource {
     events: mpsc::Receiver<SourceEvent>,
+    follower: SharedTask,
 }
 
 impl RemoteSource {
@@ -85,20 +89,25 @@ impl RemoteSource {
             feed_ends,
             outage: Outage::new(),
             applier: DeltaApplier::default(),
+            unpublished: VecDeque::new(),
             events: sender,
             is_fresh: false,
             interface: Interface::default(),
             forwarded: None,
         };
-        task::spawn(follower.run());
-
-        Self { events }
+        Self { events, follower: SharedTask::spawn(follower) }
     }
 }
 
 impl EventSource for RemoteSource {
+    const IS_MOVABLE: bool = true;
+
     async fn recv(&mut self) -> Option<SourceEvent> {
         self.events.recv().await
+    }
+
+    fn handle_moved(&mut self) {
+        self.follower.keep_running();
     }
 }
 
@@ -128,6 +137,8 @@ struct Follower {
     feed_ends: FeedEnds,
     outage: Outage,
     applier: DeltaApplier,
+    /// The events of `applier` that the registry lacks. It does not repeat them, so they must survive a move of the task.
+    unpublished: VecDeque<ClusterEvent>,
     events: mpsc::Sender<SourceEvent>,
     /// Whether the sent events have marked the list as up to date.
     is_fresh: bool,
@@ -137,8 +148,8 @@ struct Follower {
     forwarded: Option<(NodeId, SocketAddr)>,
 }
 
-impl Follower {
-    async fn run(mut self) {
+impl Movable for Follower {
+    async fn run(&mut self) {
         let events = self.events.clone();
         tokio::select! {
             biased;
@@ -146,7 +157,9 @@ impl Follower {
             () = events.closed() => {}
         }
     }
+}
 
+impl Follower {
     /// Follows one node after the other: some known workers, and then each address. Starts at a random address, so that clients
     /// are spread over the nodes.
     async fn follow_nodes(&mut self) {
@@ -155,8 +168,11 @@ impl Follower {
             return;
         }
         let mut index = fastrand::usize(..addresses.len());
-        let mut untried_workers = Vec::new();
         let mut failures = 0_usize;
+
+        // After a move of the task, the follower already has a list.
+        let mut untried_workers = if self.forwarded.is_none() { self.pick_workers(None) } else { Vec::new() };
+        self.mark_stale().await;
 
         loop {
             let node = self.found.take().or_else(|| untried_workers.pop()).unwrap_or_else(|| {
@@ -183,12 +199,9 @@ impl Follower {
             }
 
             if self.forwarded.is_none() && (self.is_fresh || (worker.is_none() && index == 0)) {
-                untried_workers = self.pick_workers(&address);
+                untried_workers = self.pick_workers(address.socket_addr());
             }
-            if std::mem::take(&mut self.is_fresh) {
-                // If the registry was dropped, `run` ends this loop.
-                let _ = self.send(SourceEvent::Stale(Instant::now())).await;
-            }
+            self.mark_stale().await;
             if addresses.contains(&address)
                 && let Some(problem) = self.outage.handle_failure(&address, &reason)
             {
@@ -208,15 +221,22 @@ impl Follower {
         }
     }
 
+    async fn mark_stale(&mut self) {
+        if self.is_fresh {
+            // If the registry was dropped, `run` ends the task.
+            let _ = self.send(SourceEvent::Stale(Instant::now())).await;
+            self.is_fresh = false;
+        }
+    }
+
     /// Returns some workers with their addresses, except the one whose feed has just ended. The last one is tried first.
     ///
     /// After a round without success, they include one that was starting or suspected, and one that has failed. The list is outdated, and
     /// these can be the only ones that run.
-    fn pick_workers(&self, ended: &Address) -> Vec<Candidate> {
+    fn pick_workers(&self, ended: Option<SocketAddr>) -> Vec<Candidate> {
         let pick = |nodes: Vec<&Node>, count| {
             let workers = nodes.into_iter().filter_map(|node| self.candidate(node));
-            let mut workers =
-                Vec::from_iter(workers.filter(|worker| worker.address.socket_addr() != ended.socket_addr()));
+            let mut workers = Vec::from_iter(workers.filter(|worker| worker.address.socket_addr() != ended));
 
             fastrand::shuffle(&mut workers);
             workers.truncate(count);
@@ -245,18 +265,16 @@ impl Follower {
 
         let receive_snapshot = async {
             let (channel, mut stream) = self.access.open(node).await?;
-            let mut events = Vec::new();
             while !self.applier.has_snapshot() {
-                events.extend(self.receive_update(&mut stream).await?);
+                self.receive_update(&mut stream).await?;
             }
-            Ok::<_, Status>((channel, stream, events))
+            Ok::<_, Status>((channel, stream))
         };
         let too_slow = |_| feed_error(format_args!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}"));
-        let (channel, mut stream, mut events) =
-            timeout(SNAPSHOT_TIMEOUT, receive_snapshot).await.map_err(too_slow)??;
+        let (channel, mut stream) = timeout(SNAPSHOT_TIMEOUT, receive_snapshot).await.map_err(too_slow)??;
 
-        events.extend(self.update_forwarded(&channel).await);
-        self.publish(events).await?;
+        self.update_forwarded(&channel).await;
+        self.publish().await?;
         self.send(SourceEvent::Relay(self.forwarded.map(|(id, _)| id))).await?;
         self.send(SourceEvent::Problem(None)).await?;
         self.send(SourceEvent::Complete).await?;
@@ -265,19 +283,19 @@ impl Follower {
         self.search.schedule(0);
 
         loop {
-            let events = self.receive_update(&mut stream).await?;
-            self.publish(events).await?;
+            self.receive_update(&mut stream).await?;
+            self.publish().await?;
         }
     }
 
-    /// Checks whether the announced addresses work. Returns the events for the workers whose addresses change by this.
-    async fn update_forwarded(&mut self, channel: &Channel) -> Vec<ClusterEvent> {
+    /// Checks whether the announced addresses work. Adds events for the workers whose addresses change by this.
+    async fn update_forwarded(&mut self, channel: &Channel) {
         let workers =
             self.applier.workers().map(|node| Node { rpc_addr: self.announced_addr(node), ..node.clone() });
         let forwarded =
             WorkerRegistry::find_forwarded(channel, workers.collect(), &self.access.transport).await;
         if std::mem::replace(&mut self.forwarded, forwarded) == forwarded {
-            return Vec::new();
+            return;
         }
 
         if forwarded.is_some() && self.applier.workers().count() > 1 {
@@ -287,7 +305,7 @@ impl Follower {
                  store, a request id can run again on another worker; run the caller in the network of the workers"
             );
         }
-        self.applier.workers().cloned().map(ClusterEvent::TagsChanged).collect()
+        self.unpublished.extend(self.applier.workers().cloned().map(ClusterEvent::TagsChanged));
     }
 
     fn announced_addr(&self, worker: &Node) -> Option<SocketAddr> {
@@ -312,7 +330,7 @@ impl Follower {
     }
 
     /// Applies the next message, removes the nodes that the followed node has not confirmed in time, or continues the search.
-    async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<Vec<ClusterEvent>, Status> {
+    async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<(), Status> {
         let expires_at = self.applier.next_timeout().map(Instant::from_std);
         let searches =
             (self.workers_per_round > 0 || self.forwarded.is_some()) && self.search.running.is_empty();
@@ -338,11 +356,12 @@ impl Follower {
                 Vec::new()
             }
         };
-        Ok(events)
+        self.unpublished.extend(events);
+        Ok(())
     }
 
-    async fn publish(&mut self, events: Vec<ClusterEvent>) -> Result<(), Status> {
-        for mut event in events {
+    async fn publish(&mut self) -> Result<(), Status> {
+        while let Some(mut event) = self.unpublished.front().cloned() {
             if let ClusterEvent::NodeFailed(node) = &event
                 && node.rpc_addr.is_some()
             {
@@ -353,6 +372,7 @@ impl Follower {
 
             event.map_rpc_addr(|node| self.call_addr(node));
             self.send(SourceEvent::Cluster(event)).await?;
+            self.unpublished.pop_front();
         }
         Ok(())
     }

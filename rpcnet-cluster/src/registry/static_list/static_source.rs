@@ -80,6 +80,8 @@ impl StaticSource {
 }
 
 impl EventSource for StaticSource {
+    const IS_MOVABLE: bool = true;
+
     async fn recv(&mut self) -> Option<SourceEvent> {
         loop {
             if let Some(event) = self.workers.poll_event() {
@@ -106,7 +108,9 @@ impl EventSource for StaticSource {
             tokio::select! {
                 biased;
                 Some(resolved) = self.pending_lookups.join_next() => {
-                    self.seeds.handle_resolved(resolved.expect("a lookup neither panics nor is cancelled"));
+                    // A runtime that shuts down cancels its tasks in any order. The lookup is repeated after a move.
+                    let Ok(resolved) = resolved else { continue };
+                    self.seeds.handle_resolved(resolved);
                     self.update_workers();
                 }
                 Some(request) = self.received_requests.recv() => {
@@ -128,6 +132,11 @@ impl EventSource for StaticSource {
 
     fn handle_connected(&mut self, node: NodeId, process_id: Uuid) {
         self.workers.handle_connected(node, process_id);
+    }
+
+    fn handle_moved(&mut self) {
+        self.pending_lookups = JoinSet::new();
+        self.seeds.restart_lookups();
     }
 
     fn refresh_requests(&self) -> Option<RefreshRequests> {

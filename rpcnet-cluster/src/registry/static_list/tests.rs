@@ -10,6 +10,7 @@ use super::{worker_list::WORKERS_MAX, *};
 use crate::{ClusterEvent, LoadBalancing, ResilientClient, agent::resolver::ResolveFuture};
 
 mod replacement;
+mod runtimes;
 mod streams;
 
 const NAME: &str = "workers.example:80";

@@ -10,3 +10,4 @@ mod quorum;
 mod random_faults;
 mod readiness;
 mod registry_start;
+mod runtimes;
