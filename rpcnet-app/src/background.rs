@@ -17,6 +17,15 @@ use crate::{
 /// busy with other work, or wait for the end of the server.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
+/// The longest wait for the running calls of a stopping component. The caller of a long poll can be a job that stops later.
+const CALLS_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Returns until when a stopping component waits for its running calls. Half of the time until `limit` stays for its jobs.
+pub(crate) fn end_of_calls(limit: Instant) -> Instant {
+    let now = Instant::now();
+    now + CALLS_WAIT_MAX.min(limit.saturating_duration_since(now) / 2)
+}
+
 /// The jobs of all components, by their index. Dropping this cancels them.
 pub(crate) struct Jobs {
     jobs: Vec<RunningJobs>,
@@ -35,7 +44,7 @@ impl Jobs {
     }
 
     /// Stops the components that can call other ones, one after the other, until `limit`.
-    pub(crate) async fn stop_callers(&mut self, services: &OwnServices, limit: Instant) {
+    pub(crate) async fn stop_callers(&mut self, tasks: &mut Tasks, services: &OwnServices, limit: Instant) {
         for &index in &self.callers {
             // The services of a component without running jobs stay available.
             let jobs = &mut self.jobs[index];
@@ -43,7 +52,9 @@ impl Jobs {
                 continue;
             }
 
-            services.stop(index, limit).await;
+            services.stop(index, end_of_calls(limit)).await;
+            tasks.cancel(|other| other == index).await;
+
             let stopped_at = Instant::now();
             jobs.stop_at(stopped_at);
 
@@ -72,13 +83,40 @@ pub(crate) fn start_checks(
     (readiness.clone(), Box::pin(async move { readiness.run(checks).await }))
 }
 
-/// Spawns the tasks of the components. Each one waits until its component has started. Returns those of the program too.
-pub(crate) fn start_tasks(components: &mut Components, readiness: &Readiness) -> (RunningJobs, Vec<Job>) {
-    let of_program = take(&mut components.running[PROGRAM].tasks);
+/// The running tasks, each group with the index of its component. Dropping this cancels them.
+pub(crate) struct Tasks {
+    running: Vec<(usize, RunningJobs)>,
+    /// Those outside of a component, until the app serves.
+    of_program: Vec<Job>,
+}
 
-    let mut tasks = Vec::new();
-    for (index, component) in components.running.iter_mut().enumerate() {
-        tasks.extend(component.tasks.drain(..).map(|task| task.after(readiness.started(index))));
+impl Tasks {
+    /// Spawns the tasks of the components. Each one waits until its component has started.
+    pub(crate) fn start(components: &mut Components, readiness: &Readiness) -> Self {
+        let of_program = take(&mut components.running[PROGRAM].tasks);
+
+        let running = components.running.iter_mut().enumerate().map(|(index, component)| {
+            let tasks = component.tasks.drain(..).map(|task| task.after(readiness.started(index)));
+            (index, RunningJobs::start(tasks.collect(), drop))
+        });
+        Self { running: running.collect(), of_program }
     }
-    (RunningJobs::start(tasks, drop), of_program)
+
+    pub(crate) fn start_those_of_program(&mut self) {
+        self.running.push((PROGRAM, RunningJobs::start(take(&mut self.of_program), drop)));
+    }
+
+    /// Cancels the tasks, except those that can feed a stream of another component. That stream would end, and look complete.
+    pub(crate) async fn cancel_unless_followed(&mut self, own: Option<&OwnServices>) {
+        let followed = own.map(OwnServices::followed_components).unwrap_or_default();
+        self.cancel(|index| !followed.contains(&index)).await;
+    }
+
+    /// Cancels the tasks of the selected components, and waits until their futures are dropped.
+    pub(crate) async fn cancel(&mut self, is_selected: impl Fn(usize) -> bool) {
+        let selected = Vec::from_iter(self.running.extract_if(.., |(index, _)| is_selected(*index)));
+        for (_, tasks) in selected {
+            tasks.cancel().await;
+        }
+    }
 }

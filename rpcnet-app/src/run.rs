@@ -23,7 +23,7 @@ use tokio::{
 use tracing::{info, warn};
 
 use crate::{
-    background::{Jobs, start_checks, start_tasks},
+    background::{Jobs, Tasks, end_of_calls, start_checks},
     components::Components,
     error::StartError,
     jobs::{Job, RunningJobs},
@@ -36,6 +36,10 @@ const HTTP_GRACE: Duration = Duration::from_secs(2);
 
 /// The time that jobs have after the drain timeout. The node can need 3 s of it to leave.
 const JOB_GRACE: Duration = Duration::from_secs(5);
+
+/// The longest time by which the order of components extends a shutdown. Platforms are told to wait 10 s beyond the drain timeout, of which
+/// the notice and [`JOB_GRACE`] take 7 s.
+const EXTENSION_MAX: Duration = Duration::from_millis(2_500);
 
 /// The time that a node waits for the response of its seed before it leaves, or takes itself for the only worker.
 const JOIN_GRACE: Duration = Duration::from_millis(500);
@@ -52,10 +56,7 @@ pub(crate) struct Parts {
 /// The work that runs while the app serves.
 struct Foreground<'a> {
     servers: Vec<Job>,
-    /// The tasks outside of a component.
-    tasks: Vec<Job>,
-    /// The running tasks. At first, these are those of the components.
-    running_tasks: &'a mut Vec<RunningJobs>,
+    tasks: &'a mut Tasks,
     own: Option<&'a OwnServices>,
 }
 
@@ -86,20 +87,19 @@ impl Parts {
 
         let failure = Failure::new(None);
         let jobs = Jobs::start(&mut components, recorder(&failure));
-        let (component_tasks, tasks) = start_tasks(&mut components, &readiness);
-        let mut running_tasks = vec![component_tasks];
+        let mut tasks = Tasks::start(&mut components, &readiness);
 
         let mut stop = pin!(stop_or_failure(stop, &failure));
         let starting = self.wait_until_ready(worker.as_mut(), own.as_ref(), &readiness, &mut stop);
         let is_ready = beside(&mut checks, starting).await;
         self.http.set_starting(!is_ready);
 
-        let work = Foreground { servers, tasks, running_tasks: &mut running_tasks, own: own.as_ref() };
+        let work = Foreground { servers, tasks: &mut tasks, own: own.as_ref() };
         let stop = beside(checks, stop);
         let (report, deadline) = match worker {
             _ if !is_ready => {
                 drop(stop);
-                cancel_unless_followed(work.running_tasks, work.own).await;
+                work.tasks.cancel_unless_followed(work.own).await;
                 (DrainReport::default(), Instant::now() + self.drain_timeout)
             }
             Some(worker) => {
@@ -109,8 +109,7 @@ impl Parts {
             None => Box::pin(self.serve(None, work, stop, &failure)).await,
         };
 
-        let (joined, ()) =
-            tokio::join!(stop_jobs(jobs, running_tasks, own, deadline + JOB_GRACE), self.close());
+        let (joined, ()) = tokio::join!(stop_jobs(jobs, tasks, own, deadline + JOB_GRACE), self.close());
         joined.inspect_err(|cause| tracing::error!("{cause}")).unwrap_or_else(recorder(&failure));
 
         #[cfg(feature = "otel")]
@@ -157,13 +156,13 @@ impl Parts {
     async fn serve(
         &self,
         server: Option<ServerHandle>,
-        Foreground { servers, tasks, running_tasks, own }: Foreground<'_>,
+        Foreground { servers, tasks, own }: Foreground<'_>,
         stop: impl Future<Output = Stop>,
         failure: &Failure,
     ) -> (DrainReport, Instant) {
         let servers = RunningJobs::start(servers, recorder(failure));
-        running_tasks.push(RunningJobs::start(tasks, drop));
-        let cancel_tasks = cancel_unless_followed(running_tasks, own);
+        tasks.start_those_of_program();
+        let cancel_tasks = tasks.cancel_unless_followed(own);
         if let Some(own) = own {
             own.state.leave_to_cluster();
         }
@@ -272,39 +271,25 @@ async fn stop_or_failure(stop: impl Future<Output = Stop>, failure: &Failure) ->
     }
 }
 
-/// `tasks` are those that feed the streams of the own components.
 async fn stop_jobs(
     mut jobs: Jobs,
-    tasks: Vec<RunningJobs>,
+    mut tasks: Tasks,
     own: Option<OwnServices>,
     deadline: Instant,
 ) -> Result<(), String> {
-    let time_left = deadline.saturating_duration_since(Instant::now());
+    let started_at = Instant::now();
 
     // The services must end before the last jobs stop: a job can wait for the end of their channels.
     if let Some(own) = own {
-        let limit = Instant::now() + time_left / 2;
+        let limit = started_at + deadline.saturating_duration_since(started_at) / 2;
         own.state.handle_shutdown();
-        jobs.stop_callers(&own, limit).await;
-        own.close(limit).await;
+        jobs.stop_callers(&mut tasks, &own, limit).await;
+        own.close(end_of_calls(limit)).await;
     }
-    cancel(tasks).await;
+    tasks.cancel(|_| true).await;
 
     // The wait for other components must not take the time of these jobs.
-    jobs.stop(Instant::now() + time_left).await
-}
-
-async fn cancel(tasks: Vec<RunningJobs>) {
-    for tasks in tasks {
-        tasks.cancel().await;
-    }
-}
-
-/// Cancels the tasks, unless a component follows a stream that they can feed. That stream would end, and look complete.
-async fn cancel_unless_followed(tasks: &mut Vec<RunningJobs>, own: Option<&OwnServices>) {
-    if !own.is_some_and(|own| own.port.has_resumable_streams()) {
-        cancel(std::mem::take(tasks)).await;
-    }
+    jobs.stop(deadline + started_at.elapsed().min(EXTENSION_MAX)).await
 }
 
 /// Returns a function that records a failure, unless there was one before.

@@ -49,7 +49,7 @@ pub(crate) struct OwnServices {
     pub(crate) state: Arc<OwnComponents>,
     owners: Owners,
     handle: ServerHandle,
-    pub(crate) port: OwnPort,
+    port: OwnPort,
 }
 
 /// Lets each durable method follow the checks of its own component.
@@ -233,26 +233,41 @@ impl OwnServices {
         self.state.handle_ready(|service| readiness.has_started(self.owners.of(service)));
     }
 
-    /// Rejects further calls to a component, and waits until `deadline` for its running ones.
+    /// Rejects new calls to a component, and waits until `deadline` for its running ones.
     pub(crate) async fn stop(&self, index: usize, deadline: Instant) {
-        self.state.handle_stopped(|service| self.owners.of(service) == index);
-        self.wait_for_calls(|service| self.owners.of(service) == index, deadline).await;
+        let is_stopped = |service: &str| self.owners.of(service) == index;
+        self.finish_calls(is_stopped, deadline).await;
+        self.state.handle_stopped(is_stopped);
     }
 
     /// Like [`stop`](Self::stop), for all components. Then ends the services.
     pub(crate) async fn close(self, deadline: Instant) {
-        self.state.leave_to_cluster();
         self.port.announce_drain(deadline.saturating_duration_since(Instant::now()));
-        self.wait_for_calls(|_| true, deadline).await;
+        self.finish_calls(|_| true, deadline).await;
+        self.state.leave_to_cluster();
     }
 
-    async fn wait_for_calls(&self, is_stopped: impl Fn(&str) -> bool, deadline: Instant) {
+    async fn finish_calls(&self, is_stopped: impl Fn(&str) -> bool, deadline: Instant) {
+        self.state.handle_stopping(&is_stopped);
+
         let is_busy = |load: &MethodLoad| {
             load.running + load.queued > 0 && service_of(&load.method).is_some_and(&is_stopped)
         };
         while Instant::now() < deadline && self.handle.load().methods().iter().any(is_busy) {
             sleep(CALLS_POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns the components whose tasks can feed a stream that this process follows.
+    pub(crate) fn followed_components(&self) -> Vec<usize> {
+        if !self.port.has_resumable_streams() {
+            return Vec::new();
+        }
+
+        let services = self.handle.schema().services.into_iter();
+        let resumable =
+            services.filter(|(_, service)| service.methods.values().any(|method| method.resume.is_some()));
+        resumable.map(|(name, _)| self.owners.of(&name)).collect()
     }
 
     /// Returns the last time at which a call was running.

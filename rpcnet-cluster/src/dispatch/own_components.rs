@@ -11,15 +11,12 @@ use std::{
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rpcnet::{
-    CallOptions, Code, Executed, Request, Status,
-    workspace::{OwnCalls, service_of, watch},
+    CallOptions, Code, ConnectError, Context, Executed, Request, Status,
+    workspace::{OwnCalls, TypeMatch, service_of, watch},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{
-    attempt::{connect_deadline, may_be_draining},
-    call::ClientShared,
-};
+use super::{attempt::connect_deadline, call::ClientShared};
 use crate::{
     base::{Instance, Node},
     reason::NO_WORKERS,
@@ -51,6 +48,8 @@ pub struct OwnComponents {
 enum ServiceState {
     Starting,
     Ready,
+    /// It gets only the nested calls of running handlers.
+    Stopping,
     Stopped,
 }
 
@@ -96,6 +95,17 @@ impl OwnComponents {
     pub fn handle_shutdown(&self) {
         self.is_starting.store(false, Ordering::Relaxed);
         self.is_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Rejects new calls to the services that `is_stopping` selects, except those that a running handler needs.
+    pub fn handle_stopping(&self, is_stopping: impl Fn(&str) -> bool) {
+        self.services.send_modify(|services| {
+            for (name, state) in services {
+                if *state == ServiceState::Ready && is_stopping(name) {
+                    *state = ServiceState::Stopping;
+                }
+            }
+        });
     }
 
     /// Rejects further calls to the services that `has_stopped` selects.
@@ -176,7 +186,8 @@ impl OwnComponents {
         request: &Request,
         until: Instant,
     ) -> Result<Target, &'static str> {
-        if !self.is_used() || self.state_of(request).is_none() || self.calls.has_other_types(request) {
+        let own_types = self.calls.compare_types(request);
+        if !self.is_used() || self.state_of(request).is_none() || own_types == TypeMatch::Other {
             return Ok(Target::Cluster);
         }
         // Only a channel marks an attempt as older than the records.
@@ -207,19 +218,15 @@ impl OwnComponents {
 
         let (draining, serving): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| other.is_draining());
         let has_service = |worker: &Worker, connected: Result<(), Status>| {
-            let service = service_of(&request.name).unwrap_or_default();
-            let is_announced =
-                worker.endpoint().server_types().is_none_or(|announced| announced.may_serve(service));
-            connected.is_ok() && is_announced && shared.selection.serves(worker, request)
+            connected.is_ok() && is_as_suitable(worker, request, own_types)
         };
         if connect_until_found(&serving, connect_deadline(until), has_service).await {
             return Ok(Target::Cluster);
         }
 
-        // The registry of a node that has left still lists the workers that have stopped since.
-        let has_records = |_: &Worker, connected: Result<(), Status>| {
-            connected.err().is_none_or(|status| may_be_draining(&status))
-        };
+        // The registry of a node that has left still lists the workers that have stopped since. Only a refusal proves that.
+        let has_records =
+            |_: &Worker, connected: Result<(), Status>| !connected.is_err_and(|status| is_refused(&status));
         if needs_handover && connect_until_found(&draining, connect_deadline(until), has_records).await {
             return Err("another worker is draining, and can have the record of the request id");
         }
@@ -227,7 +234,7 @@ impl OwnComponents {
         let instance = Instance { id: self.node.id, generation: self.node.generation };
         match self.state_of(request) {
             Some(ServiceState::Ready) => Ok(Target::Own(own.map_or(instance, |worker| worker.instance()))),
-            Some(ServiceState::Stopped) => Err(
+            Some(ServiceState::Stopping | ServiceState::Stopped) => Err(
                 "its component in this process has stopped; add it before the components that call it while they stop",
             ),
             _ => Err("its component in this process has not passed its checks"),
@@ -235,8 +242,30 @@ impl OwnComponents {
     }
 
     fn state_of(&self, request: &Request) -> Option<ServiceState> {
-        self.services.borrow().get(service_of(&request.name)?).copied()
+        match self.services.borrow().get(service_of(&request.name)?)? {
+            ServiceState::Stopping if Context::current().is_some() => Some(ServiceState::Ready),
+            state => Some(*state),
+        }
     }
+}
+
+/// Returns whether a connected worker has the service of a call, with types that match as well as those of this process.
+fn is_as_suitable(worker: &Worker, request: &Request, own_types: TypeMatch) -> bool {
+    let Some(announced) = worker.endpoint().server_types() else { return true };
+
+    // An earlier release in a list announces only the versions of its typed methods.
+    let has_service = announced.serves(service_of(&request.name).unwrap_or_default()).unwrap_or_else(|| {
+        let is_member = worker.services().next().is_some();
+        is_member || request.fingerprint == 0 || announced.has_version(request.method, request.fingerprint)
+    });
+
+    let types =
+        request.options.get_type_arguments().map_or(TypeMatch::Same, |types| announced.compare(types));
+    has_service && (types == TypeMatch::Same || types == own_types)
+}
+
+fn is_refused(connect_failure: &Status) -> bool {
+    connect_failure.cause().and_then(|cause| cause.downcast_ref()).is_some_and(ConnectError::is_refused)
 }
 
 /// Returns whether `is_wanted` holds for a worker and the result of connecting to it. The registry still lists a worker that has just

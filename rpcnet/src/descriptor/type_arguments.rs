@@ -54,9 +54,14 @@ pub enum TypeMatch {
 pub struct ServerTypes(pub(crate) MethodVersions);
 
 impl ServerTypes {
-    /// Returns false if the server has listed its services, and this one is not among them.
-    pub fn may_serve(&self, service: &str) -> bool {
-        Fact::served(service).is_in(&self.0) || !Fact::lists_services().is_in(&self.0)
+    /// Returns whether the server has this service, or `None` for a release that does not list its services.
+    pub fn serves(&self, service: &str) -> Option<bool> {
+        Fact::lists_services().is_in(&self.0).then(|| Fact::served(service).is_in(&self.0))
+    }
+
+    /// Returns whether the server has this version of a method.
+    pub fn has_version(&self, method: MethodId, fingerprint: u32) -> bool {
+        self.0.contains(method, fingerprint)
     }
 
     /// Compares the types of a client with those of the server.
@@ -85,7 +90,7 @@ impl Fact {
         Self::new(service, "served")
     }
 
-    /// The earlier facts name all services of the server.
+    /// The hello has a [`served`](Self::served) fact for each service of the server.
     pub(crate) fn lists_services() -> Self {
         Self::new("rpcnet", "lists services")
     }

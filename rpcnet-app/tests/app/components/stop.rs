@@ -188,7 +188,7 @@ async fn the_wait_for_a_caller_does_not_take_the_time_of_other_jobs() {
     let slow = |app: App| {
         app.job(|stop| async move {
             stop.await;
-            sleep(8 * SECOND).await;
+            sleep(7 * SECOND).await;
             Ok(())
         })
     };
@@ -219,11 +219,41 @@ async fn replicas_that_stop_together_flush_to_their_own_components() {
     assert_eq!(*log.lock(), ["0", "0"]);
 }
 
-struct SlowArchive(ArchiveService);
+#[tokio::test(start_paused = true)]
+async fn a_keyed_flush_fails_while_a_draining_replica_can_have_its_record() {
+    let (cluster, log) = (test_cluster(), Log::default());
+    let first = cluster.app("shop-1").start(|settings| replica(settings, Arc::clone(&log))).await.unwrap();
+
+    let second_log = Arc::clone(&log);
+    let second = cluster.app("shop-2").start(async move |settings: AppBuilder| {
+        let app = settings.bind().await?.service(ReportsServer::new(SlowReports));
+        add(app, "archive", |app| archive(app, second_log)).await
+    });
+    let second = second.await.unwrap();
+    cluster.converged().await;
+
+    let reports = ReportsClient::new(second.client());
+    tokio::spawn(async move { reports.build(15 * SECOND).await });
+    let stop_first = async {
+        sleep(SECOND).await;
+        second.pause();
+        let result = first.drain().await;
+        second.resume();
+        result
+    };
+    let (stopped, _) = tokio::join!(stop_first, second.drain());
+
+    assert_contains(stopped.unwrap_err(), &["another worker is draining"]);
+    assert_eq!(*log.lock(), [""; 0]);
+}
+
+/// Reads the stock of another component after a pause.
+struct SlowArchive(ArchiveService, InventoryClient<rpcnet::AnyChannel>);
 
 impl Archive for SlowArchive {
     async fn append(&self, request_id: Uuid, entry: String) -> rpcnet::Result<()> {
-        sleep(3 * SECOND).await;
+        sleep(SECOND + SECOND / 2).await;
+        self.1.count().await?;
         self.0.append(request_id, entry).await
     }
 }
@@ -233,7 +263,9 @@ async fn a_running_call_ends_before_the_jobs_of_its_component_stop_in_a_worker_t
     let (log, (writer, mut entries)) = (Log::default(), mpsc::unbounded_channel());
     let written = Arc::clone(&log);
     let archive = |app: App| {
-        app.service(ArchiveServer::new(SlowArchive(ArchiveService(writer)))).job(|stop| async move {
+        let slow = SlowArchive(ArchiveService(writer), InventoryClient::new(app.channel()));
+        let app = app.service(InventoryServer::new(Stock(1)));
+        app.service(ArchiveServer::new(slow)).job(|stop| async move {
             stop.await;
             written.lock().extend(entries.try_recv());
             Ok(())
@@ -306,4 +338,31 @@ async fn a_job_follows_a_stream_of_another_component_until_it_stops() {
 
         assert_eq!(app.run_until(sleep(10 * SECOND)).await.unwrap().calls_aborted, 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_followed_stream_does_not_keep_the_tasks_of_other_components() {
+    let follower = |app: App| {
+        let changes = ChangesClient::new(app.client());
+        app.job(move |stop| async move {
+            let _changes = changes.follow(None).await?;
+            stop.await;
+            Ok(())
+        })
+    };
+    let consumer = |app: App| {
+        drop(app.client());
+        let (running, mut ended) = mpsc::channel::<()>(1);
+
+        let app = app.task(async move { running.closed().await });
+        app.job(move |stop| async move {
+            stop.await;
+            assert_eq!(ended.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
+            Ok(())
+        })
+    };
+
+    let app = add(add(bind().await, "search", follower).await.unwrap(), "orders", consumer).await.unwrap();
+    let app = add(app, "catalog", |app| load_for(changes(app), SECOND)).await.unwrap();
+    app.run_until(sleep(10 * SECOND)).await.unwrap();
 }

@@ -181,3 +181,21 @@ async fn a_starting_component_waits_for_the_worker_of_its_type() {
     let _products = start_table::<Product>(&cluster, "products").await;
     assert_eq!(deleted.await.unwrap().unwrap(), "products");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_starting_component_prefers_its_own_type_to_a_similar_worker() {
+    let (cluster, (sender, deleted)) = (new_cluster(), tokio::sync::oneshot::channel());
+    let _users = start_table::<User>(&cluster, "users").await;
+
+    let subscribers = async |app: App| {
+        let repo = RepoClient::<Subscriber, _>::new(app.client());
+        let app = app.task(async move { sender.send(repo.delete(1).await).unwrap() });
+        Ok(with_table::<Subscriber>(app, "subscribers"))
+    };
+    let stuck = async |app: App| Ok(app.ready_when("model", || std::future::ready(Err("still loading"))));
+
+    let _shop = cluster.app("shop").spawn(async move |settings: rpcnet_app::AppBuilder| {
+        settings.bind().await?.component("subscribers", subscribers).await?.component("model", stuck).await
+    });
+    assert_eq!(deleted.await.unwrap().unwrap(), "subscribers");
+}

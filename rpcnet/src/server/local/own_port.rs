@@ -58,14 +58,10 @@ impl Drop for OwnPort {
 }
 
 impl OwnCalls {
-    /// Returns whether the call belongs to a generic service that this server has for other types.
-    pub fn has_other_types(&self, request: &Request) -> bool {
-        let (Some(types), Some(dispatcher)) =
-            (request.options.get_type_arguments(), self.0.dispatcher.upgrade())
-        else {
-            return false;
-        };
-        types.compare(&dispatcher.methods) == TypeMatch::Other
+    /// Compares the type arguments of a call with those of this server.
+    pub fn compare_types(&self, request: &Request) -> TypeMatch {
+        let both = request.options.get_type_arguments().zip(self.0.dispatcher.upgrade());
+        both.map_or(TypeMatch::Same, |(types, dispatcher)| types.compare(&dispatcher.methods))
     }
 
     /// Runs a call. The layers, the access rules and the limits of the server apply.
