@@ -3,11 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{
-    runtime::{self, Handle},
-    task::JoinSet,
-    time::Instant,
-};
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 
 use super::call::LocalCall;
 use crate::{
@@ -56,11 +52,9 @@ use crate::{
 pub struct InProcessChannel {
     dispatcher: Arc<RequestDispatcher>,
     request_ids: Arc<RequestIdTracker<()>>,
-    /// The tasks that continue open requests, if the service has a durable method. They start with a call, which has a runtime.
-    runners: Option<Arc<Mutex<Runners>>>,
+    /// The task that continues open requests, if the service has a durable method. It starts with a call, which has a runtime.
+    runner: Option<Arc<Mutex<JoinSet<Infallible>>>>,
 }
-
-type Runners = Vec<(runtime::Id, JoinSet<Infallible>)>;
 
 impl InProcessChannel {
     /// Creates a channel to `service`, which runs with the default limits of a server on its calls. Their size is not limited.
@@ -80,21 +74,18 @@ impl InProcessChannel {
         // The records must be older than the first call, even if the clock is paused. Otherwise its retries would be rejected.
         let started_at = Instant::now() - Duration::from_micros(1);
         let dispatcher = RequestDispatcher::new(router, settings, started_at.into_std());
-        let runners = dispatcher.router.durable_routes().next().map(|_| Arc::default());
-        Self { dispatcher, request_ids: Arc::default(), runners }
+        let runner = dispatcher.router.durable_routes().next().map(|_| Arc::default());
+        Self { dispatcher, request_ids: Arc::default(), runner }
     }
 
-    /// Starts a runner in the current runtime, unless it has one. The runtime of an earlier call can end or pause.
+    /// Starts the runner, unless it runs. It can have ended with the runtime of an earlier call.
     fn start_runner(&self) {
-        let Some(runners) = &self.runners else { return };
-        let current = Handle::current().id();
+        let Some(runner) = &self.runner else { return };
 
-        let mut runners = runners.lock();
-        runners.retain_mut(|(_, runner)| runner.try_join_next().is_none());
-        if runners.iter().all(|(runtime, _)| *runtime != current) {
-            let mut runner = JoinSet::new();
+        let mut runner = runner.lock();
+        runner.try_join_next();
+        if runner.is_empty() {
             task::spawn_in(&mut runner, self.dispatcher.continue_requests(None));
-            runners.push((current, runner));
         }
     }
 

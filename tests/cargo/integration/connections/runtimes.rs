@@ -28,6 +28,7 @@ use tokio::{
     runtime::{Builder, Runtime},
     sync::{oneshot, watch},
     task::JoinHandle,
+    time::{sleep, timeout},
 };
 
 use crate::{
@@ -43,6 +44,11 @@ pub(crate) fn running_runtime() -> Runtime {
 /// A runtime that stops after each `block_on`.
 pub(crate) fn stopped_runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+/// A runtime with virtual time that stops after each `block_on`.
+fn paused_runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().start_paused(true).build().unwrap()
 }
 
 /// The address that all clients use.
@@ -149,7 +155,7 @@ impl ServerThread {
                 _ = stopped => {}
             }
             // Tasks send the end of a QUIC connection.
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(50)).await;
         };
         self.running = Some((stop, thread::spawn(move || runtime.block_on(serve))));
     }
@@ -416,7 +422,7 @@ fn a_channel_runs_in_the_next_runtime_after_the_first_one_has_ended() {
     let channel = Channel::builder("10.0.0.1:7000").transport(network.host([10, 0, 0, 2])).connect_lazy();
 
     for _ in 0..3 {
-        let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        let runtime = paused_runtime();
         let server = Server::builder().service(BenchServer::new(BenchHandler::default()));
         let server = server.transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:7000");
         runtime.spawn(runtime.block_on(server).unwrap().serve());
@@ -450,7 +456,7 @@ struct MailerHandler(watch::Sender<usize>);
 impl Mailer for MailerHandler {
     async fn send(&self, ctx: Context, _: Uuid, fails_once: bool) -> rpcnet::Result<()> {
         self.0.send_modify(|runs| *runs += usize::from(fails_once));
-        let is_down = *self.0.borrow() == 1;
+        let is_down = fails_once && *self.0.borrow() == 1;
 
         let result =
             if is_down { Err(AppError::from(io::Error::other("the mail server is down"))) } else { Ok(()) };
@@ -458,16 +464,27 @@ impl Mailer for MailerHandler {
     }
 }
 
+/// A temporary runtime could end in the middle of a step.
 #[test]
-fn a_durable_request_in_the_same_process_continues_while_the_runtime_of_the_first_caller_is_idle() {
-    let (first, main) = (stopped_runtime(), stopped_runtime());
+fn a_temporary_runtime_does_not_take_over_a_durable_request_in_the_same_process() {
+    let (main, temporary) = (paused_runtime(), paused_runtime());
     let (counter, mut runs) = watch::channel(0);
     let mailer = MailerClient::in_process(MailerHandler(counter));
-    first.block_on(mailer.send(Uuid::new_v4(), false)).unwrap();
 
     main.block_on(async {
-        let _ = mailer.send(Uuid::new_v4(), true).await;
+        let _ = timeout(Duration::from_millis(1), mailer.send(Uuid::new_v4(), true)).await;
+    });
+    assert_eq!(*runs.borrow(), 1);
+
+    temporary.block_on(async {
+        mailer.send(Uuid::new_v4(), false).await.unwrap();
+        sleep(Duration::from_secs(60)).await;
+    });
+    drop(temporary);
+    assert_eq!(*runs.borrow(), 1);
+
+    main.block_on(async {
         let continued = runs.wait_for(|runs| *runs == 2);
-        tokio::time::timeout(Duration::from_secs(30), continued).await.unwrap().unwrap();
+        timeout(Duration::from_secs(600), continued).await.unwrap().unwrap();
     });
 }
