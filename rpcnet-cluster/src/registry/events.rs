@@ -114,7 +114,7 @@ impl RegistryReader {
     }
 
     #[inline]
-    fn keep_task_running(&self) {
+    pub(super) fn keep_task_running(&self) {
         if let Some(task) = &self.task {
             task.keep_running();
         }

@@ -10,7 +10,8 @@ use std::{
     fmt,
     future::{pending, poll_fn},
     io,
-    pin::Pin,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    pin::{Pin, pin},
     sync::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
@@ -21,7 +22,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::runtime::{self, Builder, Handle};
+use tokio::{
+    runtime::{self, Builder, Handle},
+    task::AbortHandle,
+};
 
 use super::{log_limit::warning_due, task};
 
@@ -62,11 +66,17 @@ fn start_thread() -> io::Result<Handle> {
 
 /// Returns whether the caller can rely on the tasks of this runtime. A caller without a runtime has no other choice.
 ///
-/// tokio takes the ids from a counter, so a later runtime does not get the id of an earlier one.
+/// tokio's documentation permits a later runtime to get the id of one that has ended. As an implementation detail, it takes the ids from
+/// a counter. With a reused id, a [`SharedTask`] would not move, and would stay stopped.
 #[inline]
 pub(crate) fn can_rely_on(runtime: runtime::Id) -> bool {
     let is_other = Handle::try_current().is_ok_and(|current| current.id() != runtime);
-    !is_other || RUNTIME.get().is_some_and(|background| background.id() == runtime)
+    !is_other || is_background(runtime)
+}
+
+/// Returns whether this is the id of the background runtime.
+pub(crate) fn is_background(runtime: runtime::Id) -> bool {
+    RUNTIME.get().is_some_and(|background| background.id() == runtime)
 }
 
 /// The state of a [`SharedTask`].
@@ -86,8 +96,8 @@ pub struct SharedTask {
     has_moved: AtomicBool,
     /// The future in the first runtime. An abort would not drop it while that runtime is paused.
     first_run: Weak<Mutex<Option<Run>>>,
-    /// The future for the background, which has not started.
-    second_run: Mutex<Option<Run>>,
+    /// The task in the first runtime, and the future that replaces it in the background. `None` after the move.
+    pending_move: Mutex<Option<(AbortHandle, Run)>>,
 }
 
 type Run = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -97,17 +107,17 @@ impl SharedTask {
     pub fn spawn(state: impl Movable) -> Self {
         let state = Arc::new(tokio::sync::Mutex::new(Some(state)));
         let first_run = Arc::new(Mutex::new(Some(run(Arc::clone(&state), false))));
-        let shared = Self {
-            first_runtime: Handle::current().id(),
-            has_moved: AtomicBool::new(false),
-            first_run: Arc::downgrade(&first_run),
-            second_run: Mutex::new(Some(run(state, true))),
-        };
+        let weak_first_run = Arc::downgrade(&first_run);
 
-        task::spawn(poll_fn(move |cx| {
+        let first_task = task::spawn(poll_fn(move |cx| {
             first_run.lock().as_mut().map_or(Poll::Ready(()), |run| run.as_mut().poll(cx))
         }));
-        shared
+        Self {
+            first_runtime: Handle::current().id(),
+            has_moved: AtomicBool::new(false),
+            first_run: weak_first_run,
+            pending_move: Mutex::new(Some((first_task.abort_handle(), run(state, true)))),
+        }
     }
 
     /// Moves the task to the background, unless the caller can rely on its runtime.
@@ -131,15 +141,16 @@ impl SharedTask {
         };
 
         self.has_moved.store(true, Ordering::Relaxed);
-        let Some(second_run) = self.second_run.lock().take() else { return };
+        let Some((first_task, second_run)) = self.pending_move.lock().take() else { return };
         drop(self.first_run.upgrade().and_then(|first_run| first_run.lock().take()));
+        first_task.abort();
 
         let _entered = background.enter();
         task::spawn(second_run);
     }
 }
 
-/// Runs the task as soon as an earlier future has released the state, and drops the state at the end.
+/// Runs the task as soon as an earlier future has released the state, and drops the state when it ends or panics.
 fn run(state: Arc<tokio::sync::Mutex<Option<impl Movable>>>, has_moved: bool) -> Run {
     Box::pin(async move {
         let mut locked = state.lock().await;
@@ -148,9 +159,23 @@ fn run(state: Arc<tokio::sync::Mutex<Option<impl Movable>>>, has_moved: bool) ->
         if has_moved {
             state.handle_moved();
         }
-        state.run().await;
+        let result = catch_panic(state.run()).await;
+
+        // The future for the background would keep the state alive, and the receivers of its channels would wait forever.
         *locked = None;
+        if let Err(panic) = result {
+            resume_unwind(panic);
+        }
     })
+}
+
+async fn catch_panic(future: impl Future<Output = ()>) -> thread::Result<()> {
+    let mut future = pin!(future);
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+        Ok(poll) => poll.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    })
+    .await
 }
 
 impl fmt::Debug for SharedTask {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot},
-    task::JoinSet,
+    task::{JoinError, JoinSet},
     time::Instant,
 };
 use uuid::Uuid;
@@ -109,8 +109,11 @@ impl EventSource for StaticSource {
                 biased;
                 Some(resolved) = self.pending_lookups.join_next() => {
                     // A runtime that shuts down cancels its tasks in any order. The lookup is repeated after a move.
-                    let Ok(resolved) = resolved else { continue };
-                    self.seeds.handle_resolved(resolved);
+                    if resolved.as_ref().is_err_and(JoinError::is_cancelled) {
+                        continue;
+                    }
+
+                    self.seeds.handle_resolved(resolved.expect("a lookup does not panic"));
                     self.update_workers();
                 }
                 Some(request) = self.received_requests.recv() => {

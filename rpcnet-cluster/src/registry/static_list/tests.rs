@@ -128,6 +128,22 @@ async fn workers_that_a_name_gains_are_listed_within_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn subscriptions_end_after_a_lookup_has_panicked() {
+    #[derive(Debug)]
+    struct PanickingResolver;
+
+    impl Resolver for PanickingResolver {
+        fn resolve(&self, _: String) -> ResolveFuture {
+            Box::pin(async { panic!("the test requested a panic") })
+        }
+    }
+
+    let builder = WorkerRegistry::static_list([NAME]).transport(MemoryNetwork::new(7).host([10, 0, 0, 250]));
+    let mut events = builder.resolver(PanickingResolver).build().subscribe();
+    assert!(tokio::time::timeout(Duration::from_secs(60), events.recv()).await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_addresses_stay_valid_while_resolving_fails() {
     let (network, resolver) = (MemoryNetwork::new(7), TestResolver::default());
     start_worker(&network, 1).await;
