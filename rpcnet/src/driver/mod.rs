@@ -278,8 +278,9 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         let Some(check) = &mut self.pause_check else { return Poll::Ready(()) };
 
         // A blocked write continues only after the runtime has polled the socket.
-        let starts_write = || !self.buffered_io.is_writing() && self.shared.lock().connection.has_transmit();
-        if ready!(check.poll_must_read(cx, starts_write)) {
+        let starts_call =
+            || !self.buffered_io.is_writing() && self.shared.lock().connection.has_unsent_call();
+        if ready!(check.poll_must_read(cx, starts_call)) {
             for _ in 0..READS_PER_POLL {
                 if self.read(cx).is_none() || self.shared.lock().connection.is_closed() {
                     break;

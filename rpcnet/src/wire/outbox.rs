@@ -24,6 +24,8 @@ pub(crate) struct Outbox {
     /// Whether the hellos have agreed on BULK frames.
     pub(super) uses_bulk: bool,
     ready_frames: WriteBatch,
+    /// Whether `ready_frames` contains the first frame of a call.
+    has_unsent_call: bool,
     /// The oldest message is the first.
     pending_data: VecDeque<PendingData>,
     is_turn_of_shortest: bool,
@@ -75,6 +77,7 @@ impl Outbox {
             ..FrameHeader::without_body(FrameKind::Call, stream)
         };
         self.send_message(header, |out| head.encode(out), payload);
+        self.has_unsent_call = true;
         position
     }
 
@@ -221,6 +224,10 @@ impl Outbox {
         position.0 >= self.taken_total
     }
 
+    pub(crate) fn has_unsent_call(&self) -> bool {
+        self.has_unsent_call
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.ready_frames.is_empty() && self.pending_data.is_empty()
     }
@@ -278,6 +285,7 @@ impl Outbox {
             }
         }
         self.taken_total = self.queued_total;
+        self.has_unsent_call = false;
         std::mem::swap(&mut self.ready_frames, out);
         self.last_write_len = out.len();
         self.has_write_in_flight()

@@ -375,6 +375,11 @@ impl Connection {
         !self.outbox.is_empty() || self.pending_pong.is_some()
     }
 
+    /// Returns whether the next write starts a call.
+    pub(crate) fn has_unsent_call(&self) -> bool {
+        self.outbox.has_unsent_call()
+    }
+
     /// Returns whether a call is still in progress: it has no response yet and was not cancelled.
     pub(crate) fn is_call_running(&self, id: StreamId) -> bool {
         self.inbound_calls.is_running(id)

@@ -9,7 +9,7 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -257,6 +257,54 @@ fn the_first_call_of_an_idle_runtime_reaches_a_restarted_server(mut server: Serv
     for _ in 0..5 {
         server.restart();
         call(&runtime, &channel);
+    }
+}
+
+#[test]
+fn a_call_reaches_a_restarted_server_after_the_runtime_has_stopped_with_an_unsent_call() {
+    let (mut server, runtime) = (ServerThread::tcp(), stopped_runtime());
+    let channel = server.channel();
+    call(&runtime, &channel);
+    thread::sleep(Duration::from_millis(5));
+
+    // The task of the connection runs once, and starts to check the socket.
+    runtime.block_on(async {
+        let client = BenchClient::new(channel.clone());
+        assert!(futures_util::FutureExt::now_or_never(client.remaining()).is_none());
+        tokio::spawn(async {}).await.unwrap();
+    });
+
+    server.restart();
+    call(&runtime, &channel);
+}
+
+#[test]
+fn a_cancellation_is_sent_before_the_runtime_stops() {
+    let (server, runtime) = (ServerThread::tcp(), stopped_runtime());
+    let client =
+        BenchClient::new(server.channel()).with(CallOptions::new().timeout(Duration::from_secs(600)));
+    let handler = server.handler.clone();
+
+    let cancelled = runtime.spawn(async move {
+        let running = async {
+            while handler.started_calls() == 0 {
+                sleep(Duration::from_millis(1)).await;
+            }
+            sleep(Duration::from_millis(5)).await;
+        };
+        tokio::select! {
+            result = client.wait() => panic!("{result:?}"),
+            () = running => {}
+        }
+        // Dropping the client would close the connection.
+        client
+    });
+    let _client = runtime.block_on(cancelled).unwrap();
+
+    let stopped_at = Instant::now();
+    while server.handler.finished_calls() == 0 {
+        assert!(stopped_at.elapsed() < Duration::from_secs(10), "the handler still runs");
+        thread::sleep(Duration::from_millis(1));
     }
 }
 
