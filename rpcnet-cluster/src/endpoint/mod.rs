@@ -438,8 +438,8 @@ impl Endpoint {
     /// Returns whether the current process of the worker has rejected the method as unknown.
     pub(crate) fn lacks_method(&self, method: MethodId) -> bool {
         self.missing_methods.rejected_by(method).is_some_and(|rejected_by| {
-            match self.channel.server_process_id() {
-                Some(process_id) => process_id == rejected_by,
+            match self.channel.connection_probe() {
+                Some(connection) => connection.process_id() == rejected_by,
                 // A restarted member gets a new endpoint. For a static list, only a new connection shows a restart.
                 None => self.instance.generation != Instance::UNKNOWN_GENERATION,
             }
@@ -470,10 +470,15 @@ impl Endpoint {
         let mut state = self.state.lock();
         state.errors.set(status_text(error));
         // Another call may already have reconnected, or this call is one of many that used the lost connection.
-        if !self.channel.is_connected() {
+        if !self.has_connection() {
             self.update_reachability(&mut state, |reachability| reachability.handle_connection_lost(now()));
         }
         self.report_failure(&mut state);
+    }
+
+    /// Returns whether the current task has an open connection. That of an idle runtime still looks open after the worker has closed it.
+    pub(crate) fn has_connection(&self) -> bool {
+        self.channel.connection_probe().is_some()
     }
 
     /// Returns the id of the server process if the connection is open.
@@ -508,7 +513,7 @@ impl Endpoint {
 
     /// Starts to open the connection, unless it is open or connecting has failed.
     pub(crate) fn connect_in_background(self: &Arc<Self>) {
-        if self.is_reachable.load(Ordering::Relaxed) && self.channel.connection_probe().is_none() {
+        if self.is_reachable.load(Ordering::Relaxed) && !self.has_connection() {
             drop(self.connect_or_join());
         }
     }
@@ -556,7 +561,8 @@ impl Endpoint {
             Ok(()) => {
                 state.last_records = self.channel.server_records();
                 self.update_reachability(&mut state, Reachability::handle_connected);
-                if let Some(process_id) = self.channel.server_process_id() {
+                if let Some(connection) = self.channel.connection_probe() {
+                    let process_id = connection.process_id();
                     let _ = self.node_reports.try_send(NodeReport::Connected(self.instance.id, process_id));
                 }
             }
@@ -676,8 +682,14 @@ impl fmt::Display for Endpoint {
 
 #[cfg(test)]
 mod tests {
+    use rpcnet::{Server, transport::memory::MemoryNetwork};
+    use tokio::runtime::{Builder, Runtime};
+
     use super::*;
-    use crate::registry::testing::{endpoint_factory, instance};
+    use crate::{
+        WorkerRegistry,
+        registry::testing::{endpoint_factory, instance},
+    };
 
     fn test_endpoint() -> Arc<Endpoint> {
         let addr = SocketAddr::from(([10, 0, 0, 1], 80));
@@ -694,5 +706,42 @@ mod tests {
         let error =
             endpoint.ready(Instant::now() + Duration::from_secs(1)).await.expect_err("no server is running");
         assert!(error.message().contains("no server is listening"), "{error}");
+    }
+
+    fn paused_runtime() -> Runtime {
+        Builder::new_current_thread().enable_all().start_paused(true).build().unwrap()
+    }
+
+    /// Returns the endpoint of a worker in a static list, with a connection of the current runtime.
+    async fn connected_endpoint() -> Arc<Endpoint> {
+        let network = MemoryNetwork::new(1);
+        let server = Server::builder().transport(network.host([10, 0, 0, 1]));
+        let server = server.register("echo", |bytes: bytes::Bytes| async move { Ok(bytes) });
+        tokio::spawn(server.bind("10.0.0.1:80").await.unwrap().serve());
+
+        let registry = WorkerRegistry::static_list(["10.0.0.1:80"]).transport(network.host([10, 0, 0, 2]));
+        let endpoint = Arc::clone(registry.build().snapshot().workers[0].endpoint());
+        endpoint.ready(Instant::now() + Duration::from_secs(1)).await.unwrap();
+        endpoint
+    }
+
+    #[test]
+    fn the_connection_of_an_idle_runtime_does_not_prove_that_a_method_is_still_missing() {
+        let (idle, method) = (paused_runtime(), MethodId::from_name("resize"));
+        let endpoint = idle.block_on(connected_endpoint());
+        endpoint.missing_methods.insert(method, endpoint.connected_process().unwrap());
+
+        assert!(idle.block_on(async { endpoint.lacks_method(method) }));
+        assert!(!paused_runtime().block_on(async { endpoint.lacks_method(method) }));
+    }
+
+    #[test]
+    fn the_connection_of_an_idle_runtime_does_not_hide_a_lost_connection() {
+        let idle = paused_runtime();
+        let endpoint = idle.block_on(connected_endpoint());
+
+        let error = Status::new(Reason::ConnectionLost, Executed::Unknown, "the connection was reset");
+        paused_runtime().block_on(async { endpoint.handle_connection_lost(&error) });
+        assert!(!endpoint.is_reachable.load(Ordering::Relaxed));
     }
 }

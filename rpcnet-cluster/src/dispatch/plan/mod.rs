@@ -214,7 +214,7 @@ impl<'a> Plan<'a> {
             // The only worker can have announced its drain meanwhile. It still accepts calls during its notice.
             let last =
                 snapshot.workers.iter().find(|worker| Some(worker.instance()) == self.room.last_full());
-            last.filter(|worker| worker.is_draining() && worker.endpoint().channel().is_connected())
+            last.filter(|worker| worker.is_draining() && worker.endpoint().has_connection())
         };
 
         self.room.end_search();

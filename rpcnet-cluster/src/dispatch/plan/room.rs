@@ -240,7 +240,7 @@ impl RoomSearch {
             // A move must save much, and its handover would wait for a silent worker.
             let saved = wait.saturating_sub(starts_at.saturating_duration_since(now));
             let moves = saved > wait.max(patience) / 2
-                && known().all(|(index, _)| available.workers[index].endpoint().channel().is_connected());
+                && known().all(|(index, _)| available.workers[index].endpoint().has_connection());
             return index_of(last).filter(|_| !moves).or(Some(best));
         }
 
