@@ -38,6 +38,10 @@ const RETRIES_MAX: u8 = 3;
 
 /// The shortest pause before a call checks the reserve again, although no event has woken it.
 const RESERVE_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RESERVE_PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// How often a call checks the capacity of a connection in the background. An event wakes only one call, whose runtime can be idle.
+const BACKGROUND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A call of a channel.
 #[derive(Debug)]
@@ -288,11 +292,15 @@ impl<'a> ChannelCall<'a> {
                 continue;
             }
 
+            let is_in_background = set.main[index].connector.is_in_background;
             let mut waits_since = now;
             let woken = tokio::select! {
                 biased;
                 woken = timeout_at(give_up_at, freed.or(further_freed)) => woken,
-                Some(call) = self.start_in_reserve(&set.reserve, &current, &mut waits_since) => return Ok(call),
+                Some(call) = self.start_in_reserve(&set.reserve, &current, give_up_at, &mut waits_since) => {
+                    return Ok(call);
+                }
+                () = sleep(BACKGROUND_CHECK_INTERVAL), if is_in_background => Ok(()),
             };
             if woken.is_err() {
                 let waited = started_at.elapsed();
@@ -313,11 +321,17 @@ impl<'a> ChannelCall<'a> {
         &mut self,
         reserve: &Reserve,
         full: &ClientConnection,
+        give_up_at: Instant,
         waits_since: &mut Instant,
     ) -> Option<InFlightCall> {
         let started_at = Instant::now();
-        // The pauses double, so that a long backlog causes few checks.
-        let pause = || started_at.elapsed().max(RESERVE_PAUSE_MIN);
+        // The pauses double, so that a long backlog causes few checks. They shrink again before the deadline, so that the call finds
+        // room in time.
+        let pause = || {
+            let time_left = give_up_at.saturating_duration_since(Instant::now());
+            started_at.elapsed().min(time_left / 2).clamp(RESERVE_PAUSE_MIN, RESERVE_PAUSE_MAX)
+        };
+
         loop {
             let displaced = DisplacedCall::new(self.request, self.terms, full)?;
             if !displaced.fits_empty_reserve() {

@@ -191,3 +191,18 @@ async fn calls_that_wait_for_the_reserve_are_polled_less_and_less() {
     assert!(light.polls() - polls <= 1_000, "{polls}, then {}", light.polls());
     light.finish().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_finds_room_in_the_reserve_shortly_before_its_deadline() {
+    let server = start_server(|server| server).await;
+    let (channel, mut calls) = (server.channel().await, Calls::default());
+
+    // The light tenant holds too much for the reserve until these calls end. The backlog of the heavy one then takes their room.
+    (0..1_100).for_each(|_| calls.resize(&channel, "light", Duration::from_millis(8_200)));
+    wait_for_delivery().await;
+    (0..10_000).for_each(|_| calls.resize(&channel, "heavy", MINUTE));
+    wait_for_delivery().await;
+
+    let options = CallOptions::new().timeout(Duration::from_secs(10)).origin("light");
+    ImagesClient::new(channel).with(options).resize(Duration::ZERO).await.unwrap();
+}
