@@ -1,8 +1,10 @@
 //! The connections of a channel, by the runtime that drives them.
 //!
-//! A call is fastest over a connection of its own runtime, and the first caller gets one. While that is open, the callers of all other
-//! runtimes share connections in the [background](crate::base::background). A connection per runtime would cost a handshake for each
-//! temporary runtime, and end the streams that it passes on.
+//! A call is fastest if its own runtime drives the connection, so the first caller's runtime gets the *direct* connections. While they
+//! are open, all other runtimes share a second set in the [background](crate::base::background).
+//!
+//! With a set per runtime, each temporary runtime would need a handshake. A stream that it returns to its caller would also break when
+//! that runtime ends.
 
 use std::{
     num::NonZeroUsize,
@@ -60,8 +62,9 @@ impl Connections {
         })
     }
 
-    /// Searches the set of the current task. Faster than [`of_caller`](Self::of_caller), because a set hides the connections of other
-    /// runtimes anyway.
+    /// Applies `find` to the direct set, and then to the set of the current task. `find` must skip the connections of other runtimes.
+    ///
+    /// The direct set usually has the result, which saves the locks of [`of_caller`](Self::of_caller).
     #[inline]
     pub(super) fn find<T>(&self, find: impl Fn(&ConnectionSet) -> Option<T>) -> Option<T> {
         find(&self.direct).or_else(|| self.background.get().and_then(|_| find(self.of_caller())))

@@ -57,7 +57,8 @@ impl StreamConnections {
         Some(opened)
     }
 
-    /// Wakes the next waiting call after one has started, unless all connections are full. It would then lose its place in the queue.
+    /// Wakes the next waiting call if a connection has room, or another one can be opened. A call that is woken without room would move
+    /// to the end of the queue.
     pub(super) fn wake_next(&self) {
         if self.capacity.is_empty() {
             return;
