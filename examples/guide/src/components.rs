@@ -53,9 +53,11 @@ async fn search(app: App) -> rpcnet::Result<App> {
     let index = Arc::new(OnceLock::new());
     let (loading, loaded) = (Arc::clone(&index), Arc::clone(&index));
 
-    let app = app.job(|_stop| async move {
-        let products = catalog.products().await?;
-        loading.get_or_init(|| products);
+    let app = app.job(|stop| async move {
+        tokio::select! {
+            products = catalog.products() => _ = loading.set(products?),
+            () = stop => {}
+        }
         Ok(())
     });
     let app = app.ready_when("index", move || future::ready(loaded.get().map(drop).ok_or("still loading")));

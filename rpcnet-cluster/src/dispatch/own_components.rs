@@ -56,6 +56,8 @@ enum ServiceState {
 /// The receiver of a call.
 pub(super) enum Target {
     Cluster,
+    /// Another worker, or this process if that one stops before it accepts the call.
+    ClusterBefore(Instance),
     /// This process, with the name that it has in the registry.
     Own(Instance),
 }
@@ -190,8 +192,7 @@ impl OwnComponents {
         if !self.is_used() || self.state_of(request).is_none() || own_types == TypeMatch::Other {
             return Ok(Target::Cluster);
         }
-        // Only a channel marks an attempt as older than the records.
-        if request.tracking_id().is_some_and(|id| shared.request_ids.is_untraceable(id)) {
+        if is_untraceable(shared, request) {
             return Ok(Target::Cluster);
         }
 
@@ -202,6 +203,8 @@ impl OwnComponents {
 
         // A predecessor can have had the same address.
         let own = own.iter().max_by_key(|worker| worker.id == self.node.id);
+        let instance = Instance { id: self.node.id, generation: self.node.generation };
+        let instance = own.map_or(instance, |worker| worker.instance());
         let tags = own.map_or(&self.node.tags, |worker| &worker.tags);
         if shared.selection.selector().is_some_and(|selector| !selector.matches(tags)) {
             return Ok(Target::Cluster);
@@ -221,7 +224,7 @@ impl OwnComponents {
             connected.is_ok() && is_as_suitable(worker, request, own_types)
         };
         if connect_until_found(&serving, connect_deadline(until), has_service).await {
-            return Ok(Target::Cluster);
+            return Ok(Target::ClusterBefore(instance));
         }
 
         // The registry of a node that has left still lists the workers that have stopped since. Only a refusal proves that.
@@ -231,14 +234,21 @@ impl OwnComponents {
             return Err("another worker is draining, and can have the record of the request id");
         }
 
-        let instance = Instance { id: self.node.id, generation: self.node.generation };
         match self.state_of(request) {
-            Some(ServiceState::Ready) => Ok(Target::Own(own.map_or(instance, |worker| worker.instance()))),
+            Some(ServiceState::Ready) => Ok(Target::Own(instance)),
             Some(ServiceState::Stopping | ServiceState::Stopped) => Err(
                 "its component in this process has stopped; add it before the components that call it while they stop",
             ),
             _ => Err("its component in this process has not passed its checks"),
         }
+    }
+
+    /// Returns whether the own component can take a call that has failed at the other workers.
+    pub(super) fn can_take_over(&self, shared: &ClientShared, request: &Request, failure: &Status) -> bool {
+        (failure.code(), failure.executed()) == (Code::Unavailable, Executed::No)
+            && self.is_used()
+            && self.state_of(request) == Some(ServiceState::Ready)
+            && !is_untraceable(shared, request)
     }
 
     fn state_of(&self, request: &Request) -> Option<ServiceState> {
@@ -262,6 +272,11 @@ fn is_as_suitable(worker: &Worker, request: &Request, own_types: TypeMatch) -> b
     let types =
         request.options.get_type_arguments().map_or(TypeMatch::Same, |types| announced.compare(types));
     has_service && (types == TypeMatch::Same || types == own_types)
+}
+
+/// Only a channel marks an attempt as older than the records.
+fn is_untraceable(shared: &ClientShared, request: &Request) -> bool {
+    request.tracking_id().is_some_and(|id| shared.request_ids.is_untraceable(id))
 }
 
 fn is_refused(connect_failure: &Status) -> bool {

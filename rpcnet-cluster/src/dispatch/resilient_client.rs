@@ -527,23 +527,39 @@ impl ResilientClient {
             return own_server.invoke_draining(shared, server, request).await;
         }
 
-        let mut client = self.clone();
-        if let Some(components) = own_server.components.get() {
-            // The components of a system start together, and each can have to load its data first.
-            if components.is_starting() && !self.has_own_ready_timeout {
-                client.policy.ready_timeout = CallOptions::TIMEOUT_DEFAULT;
-            }
+        let Some(components) = own_server.components.get() else { return self.run_in_cluster(request).await };
 
-            let target =
-                components.wait_for_target(shared, &mut request, client.policy.ready_timeout).await?;
-            if let Target::Own(instance) = target {
-                return own_server.invoke_component(shared, components, instance, request).await;
-            }
+        // The components of a system start together, and each can have to load its data first.
+        let mut client = self.clone();
+        if components.is_starting() && !self.has_own_ready_timeout {
+            client.policy.ready_timeout = CallOptions::TIMEOUT_DEFAULT;
         }
 
-        match &client.report_callback {
-            Some(callback) => client.run_and_report(callback, request).await,
-            None => client.run_with_report(request).await.0,
+        match components.wait_for_target(shared, &mut request, client.policy.ready_timeout).await? {
+            Target::Own(instance) => own_server.invoke_component(shared, components, instance, request).await,
+            // A request stream can be read only once.
+            Target::ClusterBefore(instance) if request.items.is_none() => {
+                let deadline = request.deadline(Instant::now().into_std()).map(Instant::from_std);
+                let failure = match client.run_in_cluster(request.clone_without_items()).await {
+                    Err(failure) if components.can_take_over(shared, &request, &failure) => failure,
+                    result => return result,
+                };
+
+                match deadline.map(|deadline| deadline - Instant::now()) {
+                    Some(Duration::ZERO) => return Err(failure),
+                    Some(time_left) => request.options = request.options.timeout(time_left),
+                    None => {}
+                }
+                own_server.invoke_component(shared, components, instance, request).await
+            }
+            _ => client.run_in_cluster(request).await,
+        }
+    }
+
+    async fn run_in_cluster(&self, request: Request) -> Result<Response, Status> {
+        match &self.report_callback {
+            Some(callback) => self.run_and_report(callback, request).await,
+            None => self.run_with_report(request).await.0,
         }
     }
 

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Once};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    MethodLayout,
-    type_arguments::{Fact, NAME_ADVICE},
-};
+use super::{MethodLayout, fact::Fact, type_arguments::NAME_ADVICE};
 use crate::wire::MethodVersions;
 
 /// The minimum number of methods for a comparison. Each change of a single method would make its service differ entirely.

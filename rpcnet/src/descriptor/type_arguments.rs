@@ -1,27 +1,25 @@
 //! Distinguishes the services of a generic trait that share its name, such as `Repo<User>` and `Repo<Product>`.
 //!
 //! The names of the types cannot decide this alone, because a deployment can rename or move a type. Its fields then stay, and a new
-//! version adds some or removes some. If each side has a field that the other lacks, the services differ.
+//! version adds or removes optional ones. If each side has a field that the other lacks, the services differ.
 
 use std::{
-    collections::BTreeSet,
     fmt::{self, Display},
-    sync::{Once, OnceLock},
+    sync::{
+        Once, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
-use super::ServiceMethods;
+use super::{ServiceMethods, fact::Fact, fields::FieldFacts};
 use crate::{
     base::{Executed, MethodId, Reason, Status},
-    codec::reflect::{Graph, Trace, Traceable},
     wire::MethodVersions,
 };
 
 /// The advice for two services with one name.
 pub const NAME_ADVICE: &str = "give each service its own name: `#[rpc_trait(name = \"…\")]`, or for the types of a generic trait \
-                               `#[rpc_trait(name = T::SERVICE)]`";
-
-/// The maximum number of fields that a server announces for a service. They share the room in its hello with the methods.
-const FIELDS_MAX: usize = 128;
+                               `#[rpc_trait(name = T::SERVICE)]` with a constant from a bound of `T`";
 
 /// The type arguments of a service whose name does not depend on them.
 pub struct TypeArguments {
@@ -34,7 +32,9 @@ pub struct TypeArguments {
     /// The facts that each call needs.
     is_generic: Fact,
     has_names: Fact,
-    fields: OnceLock<BTreeSet<Fact>>,
+    fields: OnceLock<FieldFacts>,
+    /// Whether a server has announced exactly these types.
+    has_own_server: AtomicBool,
     warned_of_similar: Once,
 }
 
@@ -75,35 +75,6 @@ impl ServerTypes {
     }
 }
 
-/// A statement about a service, as a hash. The hello lists it among the versions of methods, where earlier releases ignore it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Fact(MethodId);
-
-impl Fact {
-    /// No method has such a path, because its name would contain white space.
-    fn new(service: &str, statement: impl Display) -> Self {
-        Self(MethodId::from_name(&format!("{service}/ {statement}")))
-    }
-
-    /// The server has a service with this name.
-    pub(crate) fn served(service: &str) -> Self {
-        Self::new(service, "served")
-    }
-
-    /// The hello has a [`served`](Self::served) fact for each service of the server.
-    pub(crate) fn lists_services() -> Self {
-        Self::new("rpcnet", "lists services")
-    }
-
-    pub(crate) fn is_in(self, server: &MethodVersions) -> bool {
-        server.contains(self.0, 0)
-    }
-
-    pub(crate) fn into_version(self) -> (MethodId, u32) {
-        (self.0, 0)
-    }
-}
-
 /// Marks the error of a call that was not sent, because the server has other type arguments.
 #[derive(Debug, thiserror::Error)]
 #[error("the service has other type arguments")]
@@ -127,19 +98,19 @@ impl TypeArguments {
             has_names: Fact::new(service, format_args!("types {names}")),
             names,
             fields: OnceLock::new(),
+            has_own_server: AtomicBool::new(false),
             warned_of_similar: Once::new(),
         }
     }
 
     /// Returns a number that differs between the services of a trait.
     pub(crate) fn hash(&self) -> u64 {
-        self.has_names.0.to_bits()
+        self.has_names.to_bits()
     }
 
     /// Returns the facts for the hello of a server. The last one enables the comparison, so a truncated list has no effect.
     pub(crate) fn facts(&self) -> impl Iterator<Item = Fact> {
-        let fields = self.fields();
-        fields.iter().copied().chain([self.has_field_count(fields.len()), self.has_names, self.is_generic])
+        self.fields().announced().chain([self.has_names, self.is_generic])
     }
 
     /// Compares these types with those that a server has announced.
@@ -148,10 +119,11 @@ impl TypeArguments {
             return TypeMatch::Same;
         }
 
+        // A client can have a type with only the fields that it needs. But then no server has that type.
         let fields = self.fields();
-        let common = fields.iter().filter(|field| field.is_in(server)).count();
-        let is_subset = common == fields.len() || self.has_field_count(common).is_in(server);
-        if is_subset { TypeMatch::Similar } else { TypeMatch::Other }
+        let is_similar = fields.is_subset_or_superset(server)
+            && (!self.has_own_server.load(Ordering::Relaxed) || fields.has_required_fields_in_common(server));
+        if is_similar { TypeMatch::Similar } else { TypeMatch::Other }
     }
 
     /// Returns an error if the call must not go to this server.
@@ -183,52 +155,20 @@ impl TypeArguments {
     }
 
     fn is_same(&self, server: &MethodVersions) -> bool {
-        self.has_names.is_in(server) || !self.is_generic.is_in(server)
-    }
-
-    fn has_field_count(&self, count: usize) -> Fact {
-        Fact::new(self.service, format_args!("fields {count}"))
-    }
-
-    /// Returns the fields of the sent types that contain a type argument. Without fields, all types are similar.
-    fn fields(&self) -> &BTreeSet<Fact> {
-        self.fields.get_or_init(|| {
-            let methods = (self.methods)();
-            let fields =
-                methods.iter().flat_map(|method| method.sent_types()).flat_map(|sent| self.fields_in(sent));
-            let fields =
-                fields.map(|(name, kind)| Fact::new(self.service, format_args!("field {name} {kind}")));
-
-            let fields = BTreeSet::from_iter(fields);
-            if fields.len() <= FIELDS_MAX { fields } else { BTreeSet::new() }
-        })
-    }
-
-    /// Returns the name and the kind of each field. The argument itself counts as a field without a name, so that a text and a number
-    /// differ too.
-    fn fields_in(&self, sent: &Traceable) -> Vec<(&'static str, &'static str)> {
-        let name = (sent.name)();
-        if !self.types.iter().any(|argument| contains_type(name, argument)) {
-            return Vec::new();
+        if !self.has_names.is_in(server) {
+            return !self.is_generic.is_in(server);
         }
 
-        let graph = Trace::binary(*sent).graph;
-        let mut fields = graph.field_kinds();
-
-        let in_option = name.split_once("::Option<").and_then(|(_, inner)| inner.strip_suffix('>'));
-        if self.types.contains(&in_option.unwrap_or(name)) {
-            fields.extend(graph.kind_in_json(Graph::ROOT).map(|kind| ("", kind)));
+        // Each call passes here, and a write would slow down the other threads.
+        if !self.has_own_server.load(Ordering::Relaxed) {
+            self.has_own_server.store(true, Ordering::Relaxed);
         }
-        fields
+        true
     }
-}
 
-/// Returns whether the name of a type has `part` as a whole path. `shop::UserError` does not contain `shop::User`.
-fn contains_type(name: &str, part: &str) -> bool {
-    let is_in_path = |character: char| character.is_alphanumeric() || matches!(character, '_' | ':');
-    name.match_indices(part).any(|(start, _)| {
-        !name[..start].ends_with(is_in_path) && !name[start + part.len()..].starts_with(is_in_path)
-    })
+    fn fields(&self) -> &FieldFacts {
+        self.fields.get_or_init(|| FieldFacts::new(self.service, &(self.methods)(), &self.types))
+    }
 }
 
 /// Formats the service as a type: `Repo<shop::User>`.

@@ -220,6 +220,39 @@ async fn replicas_that_stop_together_flush_to_their_own_components() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn listed_replicas_that_stop_together_lose_no_flush() {
+    for gap_millis in 0..12 {
+        let (network, log) = (TestNetwork::new(), Log::default());
+        let vars = [("RPCNET_SEEDS", ""), ("RPCNET_WORKERS", "10.0.0.1:7001,10.0.0.2:7001")];
+        let first = replica(network.app(1, &vars), Arc::clone(&log)).await.unwrap();
+        let second = replica(network.app(2, &vars), Arc::clone(&log)).await.unwrap();
+
+        // It connects the first one to the second one.
+        let archive = ArchiveClient::new(first.client());
+        let stop_first = async move {
+            sleep(SECOND).await;
+            for id in 100..110 {
+                archive.append(Uuid::from_u128(id), "early".into()).await.unwrap();
+            }
+        };
+        let (stopping, stopped) = tokio::sync::oneshot::channel();
+        let (first, second) = tokio::join!(
+            first.run_until(async move {
+                stop_first.await;
+                stopping.send(()).unwrap();
+            }),
+            second.run_until(async move {
+                stopped.await.unwrap();
+                sleep(Duration::from_millis(gap_millis)).await;
+            }),
+        );
+
+        assert_eq!([first.unwrap().calls_aborted, second.unwrap().calls_aborted], [0, 0], "{gap_millis}");
+        assert!(log.lock().contains(&"0".to_owned()), "{gap_millis}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_keyed_flush_fails_while_a_draining_replica_can_have_its_record() {
     let (cluster, log) = (test_cluster(), Log::default());
     let first = cluster.app("shop-1").start(|settings| replica(settings, Arc::clone(&log))).await.unwrap();

@@ -111,3 +111,15 @@ async fn a_renamed_type_with_further_fields_is_still_served() {
 async fn a_renamed_type_with_fewer_fields_is_still_served() {
     assert_serves_both_versions::<moved::Account, User>().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_can_have_a_type_with_only_the_fields_that_it_needs() {
+    #[derive(Serialize, Deserialize)]
+    struct Contact {
+        email: String,
+    }
+
+    let cluster = new_cluster();
+    let users = start_table::<User>(&cluster, "users").await;
+    assert_eq!(reached_tables::<Contact>(&cluster, &users.client()).await, ["users"]);
+}

@@ -199,3 +199,37 @@ async fn a_starting_component_prefers_its_own_type_to_a_similar_worker() {
     });
     assert_eq!(deleted.await.unwrap().unwrap(), "subscribers");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_type_with_further_required_fields_gets_no_calls_during_an_outage() {
+    #[derive(Serialize, Deserialize)]
+    struct Tag {
+        id: u64,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Admin {
+        id: u64,
+        email: String,
+        role: String,
+    }
+
+    async fn assert_refuses_users<T: Row>() {
+        let cluster = new_cluster();
+        let users = start_table::<User>(&cluster, "users").await;
+        let own = start_table::<T>(&cluster, "own").await;
+
+        let clients = clients(&cluster, &[&users, &own]).await;
+        assert_eq!(reached_tables::<T>(&cluster, &clients[0]).await, ["own"]);
+
+        own.kill();
+        tokio::time::sleep(60 * SECOND).await;
+        for client in clients {
+            let error = RepoClient::<T, _>::new(client).delete(1).await.unwrap_err();
+            assert_eq!(error.executed(), Executed::No, "{error}");
+        }
+    }
+
+    assert_refuses_users::<Tag>().await;
+    assert_refuses_users::<Admin>().await;
+}

@@ -232,14 +232,9 @@ impl Graph {
             .map(|field| (field.name, self.slots[field.slot].is_omitted))
     }
 
-    /// Returns the name and the kind of each field and variant, including their aliases.
-    pub(crate) fn field_kinds(&self) -> Vec<(&'static str, &'static str)> {
-        let mut named_slots = Vec::new();
-        for member in self.nodes.iter().flat_map(|node| self.members(node)) {
-            let names = member.aliases.into_iter().chain([member.name]);
-            named_slots.extend(names.map(|name| (name, member.slot)));
-        }
-        named_slots.into_iter().filter_map(|(name, slot)| Some((name, self.kind_in_json(slot)?))).collect()
+    /// Returns the fields of all structs and the variants of all enums.
+    pub(crate) fn all_members(&self) -> impl Iterator<Item = Member> {
+        self.nodes.iter().flat_map(|node| self.members(node))
     }
 
     /// Returns a kind that stays the same if a number gets more bits, or a value becomes optional.
