@@ -1,5 +1,11 @@
 //! Compiles and calls the expanded code of `#[rpc_trait]` in the snapshot of `rpcnet-macros`.
 
+#![allow(
+    dead_code,
+    non_upper_case_globals,
+    clippy::let_and_return,
+    reason = "as text, the code lacks the spans that mark it as generated"
+)]
 #![expect(missing_docs, reason = "a method in the snapshot has no documentation, to test its expansion")]
 
 use std::collections::BTreeMap;

@@ -17,7 +17,7 @@ impl Expansion<'_> {
         let (private, invoker, client) = (&self.private, &self.invoker_param, &self.client);
         let generics = self.generics_with_last(parse_quote!(#invoker = #private::Channel));
         let where_clause = &generics.where_clause;
-        let (vis, attrs, lints) = (&self.service.item.vis, self.forwarded_attrs(), self.lints_of_trait());
+        let (vis, attrs, lints) = (&self.vis, self.forwarded_attrs(), self.lints_of_trait());
         let summary =
             format!(" A client for [`{}`]: each method sends a call to the server.", self.service.item.ident);
         let details = format!(
@@ -41,8 +41,7 @@ impl Expansion<'_> {
     pub(super) fn client_impls(&self) -> TokenStream {
         let (connect, in_process, traits) =
             (self.client_connect(), self.client_in_process(), self.client_traits());
-        let (private, invoker, client, vis) =
-            (&self.private, &self.invoker_param, &self.client, &self.service.item.vis);
+        let (private, invoker, client, vis) = (&self.private, &self.invoker_param, &self.client, &self.vis);
         let mut generics = self.generics_with_last(parse_quote!(#invoker: #private::CallInvoker));
         self.add_wire_bounds(&mut generics);
         let (impl_generics, args, where_clause) = generics.split_for_impl();
@@ -88,7 +87,7 @@ impl Expansion<'_> {
     }
 
     fn client_connect(&self) -> TokenStream {
-        let (private, client, vis) = (&self.private, &self.client, &self.service.item.vis);
+        let (private, client, vis) = (&self.private, &self.client, &self.vis);
         let (impl_generics, _, _) = self.generics.split_for_impl();
         let mut generics = self.generics.clone();
         self.add_wire_bounds(&mut generics);
@@ -114,7 +113,7 @@ impl Expansion<'_> {
     fn client_in_process(&self) -> TokenStream {
         let (private, client, server, service_param) =
             (&self.private, &self.client, &self.server, &self.service_param);
-        let vis = &self.service.item.vis;
+        let vis = &self.vis;
         let (impl_generics, _, _) = self.generics.split_for_impl();
         let mut generics = self.generics.clone();
         self.add_wire_bounds(&mut generics);
@@ -157,8 +156,7 @@ impl Expansion<'_> {
     }
 
     fn client_method(&self, method: &Method) -> TokenStream {
-        let (private, vis, ident) =
-            (&self.private, &self.service.item.vis, names::generated(&method.sig.ident));
+        let (private, vis, ident) = (&self.private, &self.vis, names::generated(&method.sig.ident));
         let (attrs, docs) = (ast::forwarded_attrs(&method.attrs), self.default_docs(method));
         let parameters = client_parameters(method).map(|(ident, ty)| quote!(#ident: #ty));
         let (arguments, request_id) = (argument_values(method), self.request_id_argument(method));
@@ -224,7 +222,7 @@ impl Expansion<'_> {
     /// Generates a client method that compiles for a rejected trait method, so that code that calls it causes no further
     /// errors. Returns `None` if the signature cannot be used in the client.
     fn rejected_client_method(&self, method: &Method) -> Option<TokenStream> {
-        let (private, vis, ident) = (&self.private, &self.service.item.vis, &method.sig.ident);
+        let (private, vis, ident) = (&self.private, &self.vis, &method.sig.ident);
         let (ok, err) = method.result_types()?;
         let parameters: Vec<_> = client_parameters(method).map(|(ident, ty)| quote!(#ident: #ty)).collect();
         let types = quote!(#(#parameters,)* #ok, #err);

@@ -12,7 +12,7 @@ impl Expansion<'_> {
         let (private, service_param, server) = (&self.private, &self.service_param, &self.server);
         let generics = self.generics_with_first(parse_quote!(#service_param));
         let where_clause = &generics.where_clause;
-        let (vis, attrs, lints) = (&self.service.item.vis, self.forwarded_attrs(), self.lints_of_trait());
+        let (vis, attrs, lints) = (&self.vis, self.forwarded_attrs(), self.lints_of_trait());
         let summary = format!(
             " A service that runs an implementation of [`{}`]. Add it to a server with `ServerBuilder::service`.",
             self.service.item.ident
@@ -31,7 +31,7 @@ impl Expansion<'_> {
     }
 
     pub(super) fn server_impls(&self) -> TokenStream {
-        let (private, server, vis) = (&self.private, &self.server, &self.service.item.vis);
+        let (private, server, vis) = (&self.private, &self.server, &self.vis);
         let service_param = &self.service_param;
         let generics = self.generics_with_first(self.bounded_service_param());
         let (impl_generics, args, where_clause) = generics.split_for_impl();

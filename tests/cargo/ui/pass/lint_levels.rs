@@ -30,12 +30,26 @@ mod forbidden {
         }
     }
 
-    #[tokio::test]
-    async fn a_crate_can_use_only_a_part_of_the_generated_items() {
-        let channel = rpcnet::InProcessChannel::new(StoreServer::new(())).unwrap();
-        let error = OrdersClient::new(channel).place(Uuid::from_u128(1), 2).await.unwrap_err();
-        assert_eq!(error.reason(), Some(rpcnet::Reason::UnknownMethod));
+    macro_rules! service {
+        ($name:ident) => {
+            #[rpc_trait]
+            pub(super) trait $name {
+                async fn ping(&self) -> rpcnet::Result<()>;
+            }
+        };
     }
+
+    service!(Health);
+
+    pub(super) async fn place_at_store() -> Result<(), CallError> {
+        let channel = rpcnet::InProcessChannel::new(StoreServer::new(())).unwrap();
+        OrdersClient::new(channel).place(Uuid::from_u128(1), 2).await
+    }
+}
+
+#[tokio::test]
+async fn a_crate_can_use_only_a_part_of_the_generated_items() {
+    assert_eq!(forbidden::place_at_store().await.unwrap_err().reason(), Some(rpcnet::Reason::UnknownMethod));
 }
 
 mod allowed {
