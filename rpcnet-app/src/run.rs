@@ -288,7 +288,7 @@ async fn stop_jobs(
     }
     tasks.cancel(|_| true).await;
 
-    // The wait for other components must not take the time of these jobs.
+    // These jobs get back the time of a short wait for other components.
     jobs.stop(deadline + started_at.elapsed().min(EXTENSION_MAX)).await
 }
 

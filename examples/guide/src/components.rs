@@ -55,7 +55,7 @@ async fn search(app: App) -> rpcnet::Result<App> {
 
     let app = app.job(|stop| async move {
         tokio::select! {
-            products = catalog.products() => _ = loading.set(products?),
+            products = catalog.products() => drop(loading.set(products?)),
             () = stop => {}
         }
         Ok(())

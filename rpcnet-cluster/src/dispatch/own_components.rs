@@ -11,12 +11,15 @@ use std::{
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rpcnet::{
-    CallOptions, Code, ConnectError, Context, Executed, Request, Status,
+    CallOptions, Code, ConnectError, Context, Executed, Reason, Request, Status,
     workspace::{OwnCalls, TypeMatch, service_of, watch},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{attempt::connect_deadline, call::ClientShared};
+use super::{
+    attempt::{connect_deadline, may_be_draining},
+    call::ClientShared,
+};
 use crate::{
     base::{Instance, Node},
     reason::NO_WORKERS,
@@ -28,6 +31,9 @@ const CONCURRENT_CONNECTS_MAX: usize = 4;
 
 /// The interval at which a waiting call looks for other workers.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time in which the other workers must show that they have stopped, after a keyed call has failed there.
+const TAKEOVER_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The services of this process, and which of them it may call without its port. For `rpcnet-app`.
 #[derive(Debug)]
@@ -198,8 +204,8 @@ impl OwnComponents {
 
         let _ = timeout_at(connect_deadline(until), shared.registry.wait_until_loaded()).await;
         let snapshot = shared.registry.snapshot();
-        let is_own = |worker: &&Worker| worker.id == self.node.id || Some(worker.addr) == self.node.rpc_addr;
-        let (own, mut others): (Vec<_>, Vec<_>) = snapshot.workers.iter().partition(is_own);
+        let (own, mut others): (Vec<_>, Vec<_>) =
+            snapshot.workers.iter().partition(|worker| self.is_own(worker));
 
         // A predecessor can have had the same address.
         let own = own.iter().max_by_key(|worker| worker.id == self.node.id);
@@ -224,7 +230,11 @@ impl OwnComponents {
             connected.is_ok() && is_as_suitable(worker, request, own_types)
         };
         if connect_until_found(&serving, connect_deadline(until), has_service).await {
-            return Ok(Target::ClusterBefore(instance));
+            return Ok(if own_types == TypeMatch::Same {
+                Target::ClusterBefore(instance)
+            } else {
+                Target::Cluster
+            });
         }
 
         // The registry of a node that has left still lists the workers that have stopped since. Only a refusal proves that.
@@ -243,12 +253,49 @@ impl OwnComponents {
         }
     }
 
-    /// Returns whether the own component can take a call that has failed at the other workers.
-    pub(super) fn can_take_over(&self, shared: &ClientShared, request: &Request, failure: &Status) -> bool {
-        (failure.code(), failure.executed()) == (Code::Unavailable, Executed::No)
-            && self.is_used()
-            && self.state_of(request) == Some(ServiceState::Ready)
-            && !is_untraceable(shared, request)
+    /// Returns whether the own component can take a call that has failed because the other workers have stopped.
+    pub(super) async fn can_take_over(
+        &self,
+        shared: &ClientShared,
+        request: &Request,
+        failure: &Status,
+    ) -> bool {
+        let found_no_worker =
+            matches!(failure.reason(), Reason::Draining | Reason::ConnectFailed | NO_WORKERS);
+        if !found_no_worker || failure.executed() != Executed::No || is_untraceable(shared, request) {
+            return false;
+        }
+
+        // A worker that still serves, or is only silent, can have a record that the handover has not reached.
+        if request.request_id.is_some() && !self.shares_records {
+            let snapshot = shared.registry.snapshot();
+            let others = snapshot
+                .workers
+                .iter()
+                .filter(|worker| !self.is_own(worker) && shared.selection.serves(worker, request));
+
+            let has_stopped = |status: Status| is_refused(&status) || may_be_draining(&status);
+            let is_running = |worker: &Worker, connected: Result<(), Status>| {
+                connected.map_or_else(
+                    |status| !has_stopped(status),
+                    |()| is_as_suitable(worker, request, TypeMatch::Similar),
+                )
+            };
+            if connect_until_found(
+                &Vec::from_iter(others),
+                Instant::now() + TAKEOVER_CONNECT_TIMEOUT,
+                is_running,
+            )
+            .await
+            {
+                return false;
+            }
+        }
+        self.is_used() && self.state_of(request) == Some(ServiceState::Ready)
+    }
+
+    fn is_own(&self, worker: &Worker) -> bool {
+        worker.id == self.node.id || Some(worker.addr) == self.node.rpc_addr
     }
 
     fn state_of(&self, request: &Request) -> Option<ServiceState> {

@@ -541,7 +541,7 @@ impl ResilientClient {
             Target::ClusterBefore(instance) if request.items.is_none() => {
                 let deadline = request.deadline(Instant::now().into_std()).map(Instant::from_std);
                 let failure = match client.run_in_cluster(request.clone_without_items()).await {
-                    Err(failure) if components.can_take_over(shared, &request, &failure) => failure,
+                    Err(failure) if components.can_take_over(shared, &request, &failure).await => failure,
                     result => return result,
                 };
 

@@ -95,7 +95,7 @@ fn fields_in(sent: &Traceable, arguments: &[&str]) -> Vec<Field> {
     let mut fields = Vec::from_iter(graph.all_members().filter_map(|member| {
         Some(Field {
             kind: graph.kind_in_json(member.slot)?,
-            is_required: graph.slots[member.slot].is_required == Some(true),
+            is_required: graph.is_always_required(member.slot),
             names: [member.name].into_iter().chain(member.aliases).collect(),
         })
     }));

@@ -17,9 +17,14 @@ mod moved {
         id: u128,
         #[serde(alias = "email")]
         address: String,
-        phone: Option<String>,
+        phone: Option<Phone>,
         #[serde(default)]
         logins: u32,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Phone {
+        number: String,
     }
 }
 

@@ -40,8 +40,8 @@ const RETRIES_MAX: u8 = 3;
 const RESERVE_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RESERVE_PAUSE_MAX: Duration = Duration::from_secs(4);
 
-/// How often a call checks the capacity of a connection in the background. An event wakes only one call, whose runtime can be idle.
-const BACKGROUND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The first pause after which a call checks the capacity of a connection in the background. An event wakes only one call, whose runtime can be idle.
+const BACKGROUND_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// A call of a channel.
 #[derive(Debug)]
@@ -293,6 +293,8 @@ impl<'a> ChannelCall<'a> {
             }
 
             let is_in_background = set.main[index].connector.is_in_background;
+            // The pauses double, so that a long backlog causes few checks.
+            let background_pause = started_at.elapsed().max(BACKGROUND_PAUSE_MIN);
             let mut waits_since = now;
             let woken = tokio::select! {
                 biased;
@@ -300,7 +302,7 @@ impl<'a> ChannelCall<'a> {
                 Some(call) = self.start_in_reserve(&set.reserve, &current, give_up_at, &mut waits_since) => {
                     return Ok(call);
                 }
-                () = sleep(BACKGROUND_CHECK_INTERVAL), if is_in_background => Ok(()),
+                () = sleep(background_pause), if is_in_background => Ok(()),
             };
             if woken.is_err() {
                 let waited = started_at.elapsed();

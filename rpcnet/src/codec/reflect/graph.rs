@@ -237,6 +237,12 @@ impl Graph {
         self.nodes.iter().flat_map(|node| self.members(node))
     }
 
+    /// Returns whether a field is required, and lies neither in an optional field nor in a variant.
+    pub(crate) fn is_always_required(&self, field: SlotId) -> bool {
+        let is_optional = |slot: SlotId| self.slots[slot].is_required == Some(false) || self.is_variant(slot);
+        self.slots[field].is_required == Some(true) && !self.path_to(field).into_iter().any(is_optional)
+    }
+
     /// Returns a kind that stays the same if a number gets more bits, or a value becomes optional.
     pub(crate) fn kind_in_json(&self, slot: SlotId) -> Option<&'static str> {
         let node = self.inner_node(slot)?;
