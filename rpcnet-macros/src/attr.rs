@@ -19,7 +19,7 @@ use crate::{
 pub(crate) struct TraitOptions {
     /// The name of the service on the wire. `None` for the name of the trait.
     pub(crate) name: Option<LitStr>,
-    /// The value of `name` if it is no literal: a constant that depends on the parameters of the trait.
+    /// The value of `name` if it is a constant that depends on the parameters of the trait.
     pub(crate) instance_name: Option<Expr>,
     /// The path of the crate `rpcnet`. `None` for `::rpcnet`.
     pub(crate) krate: Option<Path>,

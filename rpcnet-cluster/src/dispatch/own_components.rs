@@ -274,12 +274,11 @@ impl OwnComponents {
                 .iter()
                 .filter(|worker| !self.is_own(worker) && shared.selection.serves(worker, request));
 
-            let has_stopped = |status: Status| is_refused(&status) || may_be_draining(&status);
-            let is_running = |worker: &Worker, connected: Result<(), Status>| {
-                connected.map_or_else(
-                    |status| !has_stopped(status),
-                    |()| is_as_suitable(worker, request, TypeMatch::Similar),
-                )
+            // A list shows no drain, so the call has already asked such a worker. It has skipped a draining member.
+            let is_running = |worker: &Worker, connected: Result<(), Status>| match connected {
+                Ok(()) => is_as_suitable(worker, request, TypeMatch::Similar),
+                Err(status) if may_be_draining(&status) => worker.is_draining(),
+                Err(status) => !is_refused(&status),
             };
             if connect_until_found(
                 &Vec::from_iter(others),

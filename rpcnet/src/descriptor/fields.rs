@@ -91,11 +91,13 @@ fn fields_of(methods: &[&MethodLayout], arguments: &[&str]) -> BTreeSet<Field> {
 
 /// An argument itself counts as a field without a name, so that a text and a number differ too.
 fn fields_in(sent: &Traceable, arguments: &[&str]) -> Vec<Field> {
+    let short_names =
+        Vec::from_iter(arguments.iter().filter_map(|path| path.split('<').next()?.rsplit("::").next()));
     let graph = Trace::without_guesses(*sent).graph;
     let mut fields = Vec::from_iter(graph.all_members().filter_map(|member| {
         Some(Field {
             kind: graph.kind_in_json(member.slot)?,
-            is_required: graph.is_always_required(member.slot),
+            is_required: graph.is_required_in(&short_names, member.slot),
             names: [member.name].into_iter().chain(member.aliases).collect(),
         })
     }));

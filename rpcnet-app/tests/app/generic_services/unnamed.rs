@@ -233,3 +233,33 @@ async fn a_type_with_further_required_fields_gets_no_calls_during_an_outage() {
     assert_refuses_users::<Tag>().await;
     assert_refuses_users::<Admin>().await;
 }
+
+#[tokio::test]
+async fn the_required_fields_of_a_type_count_also_inside_a_variant() {
+    #[derive(Serialize, Deserialize)]
+    enum Command<T> {
+        Put(T),
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Tag {
+        id: u64,
+    }
+
+    #[rpc_trait]
+    trait Bus<T: Send> {
+        async fn send(&self, command: Command<T>) -> rpcnet::Result<()>;
+    }
+
+    impl<T: Send> Bus<T> for () {
+        async fn send(&self, _: Command<T>) -> rpcnet::Result<()> {
+            Ok(())
+        }
+    }
+
+    let put = || Command::Put(Product { id: 1, price: 2 });
+    BusClient::in_process(()).send(put()).await.unwrap();
+
+    let tags = rpcnet::InProcessChannel::new(BusServer::<_, Tag>::new(())).unwrap();
+    assert_contains(BusClient::new(tags).send(put()).await.unwrap_err(), &["other type arguments"]);
+}

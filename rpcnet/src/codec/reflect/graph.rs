@@ -237,10 +237,16 @@ impl Graph {
         self.nodes.iter().flat_map(|node| self.members(node))
     }
 
-    /// Returns whether a field is required, and lies neither in an optional field nor in a variant.
-    pub(crate) fn is_always_required(&self, field: SlotId) -> bool {
-        let is_optional = |slot: SlotId| self.slots[slot].is_required == Some(false) || self.is_variant(slot);
-        self.slots[field].is_required == Some(true) && !self.path_to(field).into_iter().any(is_optional)
+    /// Returns whether a field is required, and lies neither in an optional field nor in a variant. The path starts at the first type
+    /// with one of these names, or else at the root.
+    pub(crate) fn is_required_in(&self, type_names: &[&str], field: SlotId) -> bool {
+        let has_name = |node: &Node| node.hint.type_key().is_some_and(|key| type_names.contains(&key.name));
+        let is_optional =
+            |slot: &SlotId| self.slots[*slot].is_required == Some(false) || self.is_variant(*slot);
+
+        let path = self.path_to(field);
+        let start = path.iter().position(|slot| self.nodes_in(*slot).any(has_name)).unwrap_or(0);
+        self.slots[field].is_required == Some(true) && !path.iter().skip(start + 1).any(is_optional)
     }
 
     /// Returns a kind that stays the same if a number gets more bits, or a value becomes optional.
