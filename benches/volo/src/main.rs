@@ -47,7 +47,7 @@ impl Argument {
     fn of(workload: &str) -> Result<Self, BoxError> {
         let mut echo = Echo::default();
         match workload {
-            "app-waiting" => return Ok(Self::Query(line(1))),
+            "app-waiting" | "app-waiting-1" | "app-waiting-8" => return Ok(Self::Query(line(1))),
             "app-lines20" => echo.lines = (0..20).map(line).collect(),
             "app-lines1000" => echo.lines = (0..1000).map(line).collect(),
             "app-blob" => echo.blob = std::iter::repeat_with(|| fastrand::u8(..)).take(1 << 20).collect(),

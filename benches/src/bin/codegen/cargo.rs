@@ -7,21 +7,28 @@ use std::{
     process::{Command, Output},
 };
 
-use crate::{failure::Failure, samples::Samples};
+use crate::{failure::Failure, framework::Framework, samples::Samples};
 
-/// Returns a cargo command with these arguments. It disables features that make compile times vary between runs.
+/// Returns a cargo command with these arguments. It disables settings of the environment that would change the compile times.
 pub(crate) fn cargo_command<'a>(samples: &Samples, args: impl IntoIterator<Item = &'a str>) -> Command {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
     command
         .args(args)
         .current_dir(samples.folder())
-        .env("CARGO_TARGET_DIR", samples.target_dir())
         .env("CARGO_TERM_COLOR", "never")
-        // Compiles the whole crate each time.
-        .env("CARGO_INCREMENTAL", "0")
+        .env_remove("CARGO_INCREMENTAL")
+        .env_remove("CARGO_PROFILE_DEV_DEBUG")
         // A compiler cache would falsify the measurement.
         .env("RUSTC_WRAPPER", "");
+    command
+}
+
+/// Returns a cargo command for the crate of one framework. `words` are the subcommand and its options.
+pub(crate) fn crate_command(samples: &Samples, framework: Framework, words: &str) -> Command {
+    let mut command = cargo_command(samples, words.split(' '));
+    command.args(["--frozen", "--package", &framework.package()]);
+    command.env("CARGO_TARGET_DIR", samples.target_dir(framework));
     command
 }
 

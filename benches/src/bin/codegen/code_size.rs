@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     args::Settings,
-    cargo::{cargo_command, run, shell_command},
+    cargo::{crate_command, run, shell_command},
     compiler,
     failure::Failure,
     framework::Framework,
@@ -27,6 +27,8 @@ pub(crate) struct CodeSize {
     pub(crate) expanded_lines: Result<usize, Failure>,
     /// Lines of unoptimized LLVM IR.
     pub(crate) ir_lines: usize,
+    /// Bytes of the program that `cargo build` writes.
+    pub(crate) debug_program_bytes: u64,
     /// Bytes of the optimized, stripped program. `None` without `--release`.
     pub(crate) program_bytes: Option<u64>,
 }
@@ -38,12 +40,17 @@ impl CodeSize {
         settings: Settings,
     ) -> Result<Self, Failure> {
         eprintln!("code of {framework}");
+        let program_bytes = |profile| measure_program_bytes(samples, framework, profile);
+
+        // The other measurements replace the program.
+        let debug_program_bytes = program_bytes("debug")?;
         Ok(Self {
             framework,
             source_lines: measure_source_lines(samples, framework)?,
             expanded_lines: measure_expanded_lines(samples, framework),
             ir_lines: measure_ir_lines(samples, framework)?,
-            program_bytes: settings.release.then(|| measure_program_bytes(samples, framework)).transpose()?,
+            debug_program_bytes,
+            program_bytes: settings.release.then(|| program_bytes("release")).transpose()?,
         })
     }
 
@@ -65,9 +72,8 @@ fn measure_source_lines(samples: &Samples, framework: Framework) -> Result<usize
 fn measure_expanded_lines(samples: &Samples, framework: Framework) -> Result<usize, Failure> {
     // Cargo does not run the compiler again for an unchanged crate, so there would be no output.
     samples.touch_sources(framework)?;
-    let package = framework.package();
-    let args = ["rustc", "--frozen", "--package", &package, "--", "-Zunpretty=expanded"];
-    let mut command = cargo_command(samples, args);
+    let mut command = crate_command(samples, framework, "rustc");
+    command.args(["--", "-Zunpretty=expanded"]);
     compiler::install_wrapper(&mut command).map_err(|error| Failure::new(error.to_string()))?;
     let output = run(&mut command, &format!("expand the macros of the sample crate of {framework}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -103,15 +109,15 @@ fn format_source(samples: &Samples, source: String) -> Result<String, Failure> {
 }
 
 fn measure_ir_lines(samples: &Samples, framework: Framework) -> Result<usize, Failure> {
-    let (package, folder) = (framework.package(), samples.target_dir().join("debug/deps"));
+    let (package, folder) = (framework.package(), samples.target_dir(framework).join("debug/deps"));
     for old in ir_files(&folder, &package)? {
         fs::remove_file(&old).map_err(|error| Failure::from_io(&old, &error))?;
     }
     samples.touch_sources(framework)?;
     // With several codegen units, shared code would be counted several times. Debug information is not code.
     let emit = ["--emit=llvm-ir", "-Ccodegen-units=1", "-Cdebuginfo=0"];
-    let args = ["rustc", "--frozen", "--package", &package, "--"];
-    let mut command = cargo_command(samples, args.into_iter().chain(emit));
+    let mut command = crate_command(samples, framework, "rustc");
+    command.arg("--").args(emit).env("CARGO_INCREMENTAL", "0");
     run(&mut command, &format!("emit the LLVM IR of the sample crate of {framework}"))?;
     let mut sum = 0;
     for path in ir_files(&folder, &package)? {
@@ -135,8 +141,8 @@ fn ir_files(folder: &Path, package: &str) -> Result<Vec<PathBuf>, Failure> {
     Ok(paths.filter(|path| path.extension().is_some_and(|e| e == "ll")).filter(of_package).collect())
 }
 
-fn measure_program_bytes(samples: &Samples, framework: Framework) -> Result<u64, Failure> {
-    let path = samples.program_path(framework, "release");
+fn measure_program_bytes(samples: &Samples, framework: Framework, profile: &str) -> Result<u64, Failure> {
+    let path = samples.program_path(framework, profile);
     let metadata = fs::metadata(&path).map_err(|error| Failure::from_io(&path, &error))?;
     Ok(metadata.len())
 }

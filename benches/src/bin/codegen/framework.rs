@@ -34,21 +34,21 @@ impl Framework {
     pub(crate) const fn reported_dependencies(self) -> &'static [&'static str] {
         match self {
             Self::Baseline => &["tokio", "serde"],
-            Self::RpcNet => &["rpcnet"],
+            Self::RpcNet => &["rpcnet-app"],
             Self::Tarpc => &["tarpc"],
             Self::Tonic => &["tonic", "prost"],
         }
     }
 
-    /// Returns the manifest of the sample crate. `rpcnet` is the path to RpcNet.
-    pub(crate) fn manifest(self, rpcnet: &Path) -> String {
+    /// Returns the manifest of the sample crate. `repository` is the path to the crates of RpcNet.
+    pub(crate) fn manifest(self, repository: &Path) -> String {
         let manifest = match self {
             Self::Baseline => include_str!("templates/baseline.toml"),
             Self::RpcNet => include_str!("templates/rpcnet.toml"),
             Self::Tarpc => include_str!("templates/tarpc.toml"),
             Self::Tonic => include_str!("templates/tonic.toml"),
         };
-        manifest.replace("{rpcnet}", &rpcnet.to_string_lossy())
+        manifest.replace("{repository}", &repository.to_string_lossy())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Measures compile time and code size of a service with RpcNet, tarpc and tonic. See `--help`.
+//! Measures compile time and code size of a program with five services in RpcNet, tarpc and tonic. See `--help`.
 //!
 //! `service` defines the methods, and `sources` generates the code of each `framework`. `samples` manages the resulting crates,
 //! `timing` and `code_size` measure them, and `report` prints the results.
@@ -9,6 +9,7 @@ mod code_size;
 mod compiler;
 mod failure;
 mod framework;
+mod processor_time;
 mod program_check;
 mod report;
 mod samples;
@@ -34,7 +35,7 @@ fn main() -> ExitCode {
 }
 
 fn measure(settings: Settings) -> Result<Report, Failure> {
-    let samples = Samples::write(&Method::all(settings.methods))?;
+    let samples = Samples::write(&Method::all(settings.methods), settings)?;
     samples.fetch()?;
     let times = timing::measure(&samples, settings)?;
     for framework in Framework::ALL {

@@ -19,7 +19,7 @@ pub(crate) fn check_output(
     settings: Settings,
 ) -> Result<(), Failure> {
     let mut command = Command::new(samples.program_path(framework, "debug"));
-    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).env("RUST_LOG", "warn");
     let command_line = shell_command(&command);
     let failure = |reason: &str| {
         Failure::new(format!("the program of {framework} {reason}")).with_command(command_line.clone())

@@ -46,34 +46,33 @@ impl Report {
     }
 
     fn write_header(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Settings { methods, runs, release } = self.settings;
+        let Settings { methods, runs, release, quick, .. } = self.settings;
         let cores = thread::available_parallelism().map_or(0, usize::from);
         let release = if release { "; release profile, stripped" } else { "" };
         writeln!(f, "{}, {cores} cores, {methods} methods, medians of {runs} runs", self.rustc)?;
         writeln!(f, "{}", self.versions)?;
-        writeln!(
-            f,
-            "dev profile, not incremental{release}; the crate alone, with linking; × is against the baseline"
-        )
+
+        let profile = if quick { "the profile for quick builds" } else { "Cargo's default dev profile" };
+        writeln!(f, "{profile}{release}; processor time, with linking; × is against the baseline")
     }
 
     fn write_times(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "\n{:<18}{:<10}{:>8}{:>8}   {:<16}", "compile time", "", "s", "×", "shortest, longest")?;
+        writeln!(f, "\n{:<23}{:<10}{:>8}{:>8}   {:<16}", "compile time", "", "s", "×", "shortest, longest")?;
         for times in &self.times {
             let (shortest, longest) = times.range();
-            let name = format!("cargo {}", times.stage.name());
+            let name = times.stage.label();
             let base =
                 format_ratio(Some(times.median()), self.median_seconds(Framework::Baseline, times.stage));
             let median = times.median();
             let (name, framework) =
-                (if times.framework == Framework::Baseline { &name } else { "" }, times.framework);
+                (if times.framework == Framework::Baseline { name } else { "" }, times.framework);
             writeln!(f, "{name:<23}{framework:<10}{median:>8.2}{base:>8}   {shortest:.2}, {longest:.2}")?;
         }
         Ok(())
     }
 
     fn write_sizes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let columns = ["written", "expanded", "generated", "over baseline", "IR lines", "×", "program, KiB"];
+        let columns = ["written", "expanded", "generated", "over baseline", "IR lines", "×", "debug, MB", "release, KiB"];
         write!(f, "\n{:<23}", "code, in lines")?;
         columns.iter().try_for_each(|column| write!(f, "{column:>14}"))?;
         writeln!(f)?;
@@ -86,6 +85,7 @@ impl Report {
                 or_unknown(self.lines_over_baseline(code)),
                 code.ir_lines.to_string(),
                 format_ratio(self.code_size(code.framework, |code| Some(code.ir_lines)), base),
+                code.debug_program_bytes.div_ceil(1_000_000).to_string(),
                 code.program_bytes.map_or("-".to_owned(), |bytes| bytes.div_ceil(1024).to_string()),
             ];
             write!(f, "{:<23}", code.framework)?;
@@ -116,6 +116,7 @@ impl Report {
         write!(f, "\nsummary: methods={}", self.settings.methods)?;
         self.write_ratios(f, "check", |framework| self.median_seconds(framework, BuildStage::Check))?;
         self.write_ratios(f, "build", |framework| self.median_seconds(framework, BuildStage::Build))?;
+        self.write_ratios(f, "rebuild", |framework| self.median_seconds(framework, BuildStage::Rebuild))?;
         self.write_ratios(f, "lines", |framework| self.code_size(framework, CodeSize::generated_lines))?;
         self.write_ratios(f, "ir", |framework| self.code_size(framework, |code| Some(code.ir_lines)))
     }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::{
+    args::Settings,
     cargo::{cargo_command, run},
     failure::Failure,
     framework::Framework,
@@ -18,21 +19,24 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Samples {
     folder: PathBuf,
+    methods: Vec<Method>,
 }
 
 impl Samples {
     /// Writes the sample crates.
-    pub(crate) fn write(methods: &[Method]) -> Result<Self, Failure> {
+    pub(crate) fn write(methods: &[Method], settings: Settings) -> Result<Self, Failure> {
         let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository.join("target"), PathBuf::from);
         let folder =
             path::absolute(target.join("codegen")).map_err(|error| Failure::from_io(&target, &error))?;
-        let samples = Self { folder };
-        samples.write_file("Cargo.toml", include_str!("templates/workspace.toml"))?;
+        let samples = Self { folder, methods: methods.to_vec() };
+
+        let profile = if settings.quick { include_str!("templates/quick_profile.toml") } else { "" };
+        samples.write_file("Cargo.toml", &format!("{profile}\n{}", include_str!("templates/workspace.toml")))?;
         // Hides the rustfmt settings of parent folders.
         samples.write_file("rustfmt.toml", "")?;
         for framework in Framework::ALL {
-            let manifest = framework.manifest(&repository.join("rpcnet"));
+            let manifest = framework.manifest(&repository);
             samples.write_file(&format!("{framework}/Cargo.toml"), &manifest)?;
             for (path, text) in sources::source_files(framework, methods) {
                 samples.write_file(&format!("{framework}/{path}"), &text)?;
@@ -59,24 +63,43 @@ impl Samples {
         &self.folder
     }
 
-    /// Returns cargo's target folder for the sample crates.
-    pub(crate) fn target_dir(&self) -> PathBuf {
-        self.folder.join("target")
+    /// Returns cargo's target folder for a sample crate. Each has its own, so that none finds the dependencies of another.
+    pub(crate) fn target_dir(&self, framework: Framework) -> PathBuf {
+        self.folder.join("target").join(framework.name())
     }
 
     /// Returns the path of a sample program. `profile` is the name of the profile's folder.
     pub(crate) fn program_path(&self, framework: Framework, profile: &str) -> PathBuf {
-        self.target_dir().join(profile).join(framework.package() + env::consts::EXE_SUFFIX)
+        self.target_dir(framework).join(profile).join(framework.package() + env::consts::EXE_SUFFIX)
     }
 
     /// Returns the source files of a crate.
-    pub(crate) fn source_files(&self, framework: Framework) -> [PathBuf; 2] {
-        ["main.rs", "types.rs"].map(|name| self.folder.join(framework.name()).join("src").join(name))
+    pub(crate) fn source_files(&self, framework: Framework) -> Vec<PathBuf> {
+        let paths = sources::source_files(framework, &self.methods).into_iter().map(|(path, _)| path);
+        let paths = paths.filter(|path| path.starts_with("src/"));
+        paths.map(|path| self.folder.join(framework.name()).join(path)).collect()
+    }
+
+    /// Changes a line of the first handler. Each `edit` gives another line.
+    pub(crate) fn edit_handler(&self, framework: Framework, edit: usize) -> Result<(), Failure> {
+        let (path, text) = sources::edited_file(framework, &self.methods, edit);
+        self.write_file(&format!("{framework}/{path}"), &text)
+    }
+
+    /// Deletes the results of earlier builds of the crate itself, and keeps those of its dependencies.
+    pub(crate) fn forget_crate(&self, framework: Framework) -> Result<(), Failure> {
+        remove_folder(&self.target_dir(framework).join("debug/incremental"))?;
+        self.touch_sources(framework)
+    }
+
+    /// Deletes the results of all earlier builds.
+    pub(crate) fn forget_dependencies(&self, framework: Framework) -> Result<(), Failure> {
+        remove_folder(&self.target_dir(framework))
     }
 
     /// Marks the crate as changed, so that cargo compiles it again.
     pub(crate) fn touch_sources(&self, framework: Framework) -> Result<(), Failure> {
-        let [main, _] = self.source_files(framework);
+        let main = self.folder.join(framework.name()).join("src/main.rs");
         let touched = fs::File::options().append(true).open(&main);
         let touched = touched.and_then(|file| file.set_modified(SystemTime::now()));
         touched.map_err(|error| Failure::from_io(&main, &error))
@@ -88,6 +111,13 @@ impl Samples {
         let lock = fs::read_to_string(&path).map_err(|error| Failure::from_io(&path, &error))?;
         let version = find_locked_version(&lock, dependency).map(str::to_owned);
         version.ok_or_else(|| Failure::from_io(&path, &io::Error::other(format!("no `{dependency}` in it"))))
+    }
+}
+
+fn remove_folder(path: &Path) -> Result<(), Failure> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::from_io(path, &error)),
+        _ => Ok(()),
     }
 }
 

@@ -1,38 +1,55 @@
-//! Measures the time to compile a crate whose dependencies are already built.
+//! Measures the processor time of the builds that a user waits for.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::{
     args::Settings,
-    cargo::{cargo_command, run},
+    cargo::{crate_command, run},
     failure::Failure,
     framework::Framework,
+    processor_time,
     samples::Samples,
 };
 
-/// A cargo command that is measured.
+/// A build that is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BuildStage {
+    /// The crate and all its dependencies.
+    Cold,
     Check,
+    /// The whole crate, without its dependencies.
     Build,
+    /// An incremental build after a change of one line in a handler.
+    Rebuild,
     Release,
 }
 
 impl BuildStage {
-    /// Returns the stages that the settings select.
-    pub(crate) fn all(settings: Settings) -> &'static [Self] {
+    /// Returns the stages that each run repeats. A rebuild needs the build before it.
+    fn repeated(settings: Settings) -> &'static [Self] {
         if settings.release {
-            &[Self::Check, Self::Build, Self::Release]
+            &[Self::Check, Self::Build, Self::Rebuild, Self::Release]
         } else {
-            &[Self::Check, Self::Build]
+            &[Self::Check, Self::Build, Self::Rebuild]
+        }
+    }
+
+    /// Returns the label in the report.
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::Cold => "with dependencies",
+            Self::Check => "cargo check",
+            Self::Build => "cargo build",
+            Self::Rebuild => "a handler changed",
+            Self::Release => "cargo build --release",
         }
     }
 
     /// Returns the cargo subcommand with its options.
-    pub(crate) const fn name(self) -> &'static str {
+    const fn command(self) -> &'static str {
         match self {
             Self::Check => "check",
-            Self::Build => "build",
+            Self::Cold | Self::Build | Self::Rebuild => "build",
             Self::Release => "build --release",
         }
     }
@@ -68,33 +85,57 @@ impl CompileTimes {
 /// Builds everything once, then compiles each crate `runs` times. The crates alternate, so that a temporary slowdown of the machine
 /// affects all of them.
 pub(crate) fn measure(samples: &Samples, settings: Settings) -> Result<Vec<CompileTimes>, Failure> {
-    let pairs = || {
-        let stages = BuildStage::all(settings).iter();
-        stages.flat_map(|stage| Framework::ALL.map(|framework| (*stage, framework)))
-    };
-    for (stage, framework) in pairs() {
-        eprintln!("dependencies of {framework}: cargo {}", stage.name());
-        compile(samples, framework, stage)?;
-    }
-    let mut times: Vec<_> =
-        pairs().map(|(stage, framework)| CompileTimes { framework, stage, durations: Vec::new() }).collect();
-    for number in 1..=settings.runs {
-        eprintln!("run {number} of {}", settings.runs);
-        for times in &mut times {
-            samples.touch_sources(times.framework)?;
-            times.durations.push(compile(samples, times.framework, times.stage)?);
+    let mut all = Vec::new();
+    if settings.cold {
+        for framework in Framework::ALL {
+            eprintln!("{framework} with its dependencies");
+            let durations = vec![measure_stage(samples, framework, BuildStage::Cold, 0)?];
+            all.push(CompileTimes { framework, stage: BuildStage::Cold, durations });
         }
     }
-    Ok(times)
+
+    let mut repeated = Vec::new();
+    for &stage in BuildStage::repeated(settings) {
+        for framework in Framework::ALL {
+            eprintln!("dependencies of {framework}: {}", stage.label());
+            compile(samples, framework, stage)?;
+            repeated.push(CompileTimes { framework, stage, durations: Vec::new() });
+        }
+    }
+
+    for number in 1..=settings.runs {
+        eprintln!("run {number} of {}", settings.runs);
+        for times in &mut repeated {
+            times.durations.push(measure_stage(samples, times.framework, times.stage, number)?);
+        }
+    }
+
+    all.append(&mut repeated);
+    Ok(all)
 }
 
-fn compile(samples: &Samples, framework: Framework, stage: BuildStage) -> Result<Duration, Failure> {
-    let package = framework.package();
-    let words = stage.name().split(' ').chain(["--frozen", "--package", &package]);
-    let mut command = cargo_command(samples, words);
-    let start = Instant::now();
-    run(&mut command, &format!("compile the sample crate of {framework}"))?;
-    Ok(start.elapsed())
+/// Makes the change that precedes a stage, and returns the processor time of its build.
+fn measure_stage(
+    samples: &Samples,
+    framework: Framework,
+    stage: BuildStage,
+    run_number: usize,
+) -> Result<Duration, Failure> {
+    match stage {
+        BuildStage::Cold => samples.forget_dependencies(framework)?,
+        BuildStage::Check | BuildStage::Build => samples.forget_crate(framework)?,
+        BuildStage::Rebuild => samples.edit_handler(framework, run_number)?,
+        BuildStage::Release => samples.touch_sources(framework)?,
+    }
+
+    let before = processor_time::of_children()?;
+    compile(samples, framework, stage)?;
+    Ok(processor_time::of_children()? - before)
+}
+
+fn compile(samples: &Samples, framework: Framework, stage: BuildStage) -> Result<(), Failure> {
+    let mut command = crate_command(samples, framework, stage.command());
+    run(&mut command, &format!("compile the sample crate of {framework}")).map(drop)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
-    min: f64,
+    pub(crate) min: f64,
     max: f64,
 }
 

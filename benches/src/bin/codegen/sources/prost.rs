@@ -1,25 +1,29 @@
-//! The sample service for tonic. Each method takes and returns one message.
-//!
-//! Methods without their own structs share one message type per shape. Protobuf style guides recommend separate types per method,
-//! but then tonic would have more types to compile than the other frameworks.
+//! The sample services for tonic. Each method takes and returns one message.
 
-use super::{SourceFile, counted_call, fill_template, join_methods};
+use super::{SourceFile, Templates, counted_call, fill_template, join_methods, program_files};
 use crate::service::{Method, Shape};
 
 pub(super) fn tonic(methods: &[Method]) -> Vec<SourceFile> {
-    let implementations = join_methods(methods, implementation);
-    let calls = join_methods(methods, |method| {
-        counted_call("Ok(_)", &format!("client.{}({})", method.name(), request_literal(method)))
+    let templates = Templates {
+        main: include_str!("../templates/tonic.rs"),
+        service: include_str!("../templates/tonic_service.rs"),
+        server: "routes.add_service({module}::server());\n",
+        channel: "channel.clone()",
+    };
+
+    let mut files = program_files(&templates, methods, |methods| {
+        let calls = join_methods(methods, |method| {
+            counted_call("Ok(_)", &format!("client.{}({})", method.name(), request_literal(method)))
+        });
+        vec![("methods", join_methods(methods, implementation)), ("calls", calls)]
     });
-    let main = fill_template(
-        include_str!("../templates/tonic.rs"),
-        &[("methods", implementations), ("calls", calls)],
-    );
-    let build = fill_template(
-        include_str!("../templates/tonic_build.rs"),
-        &[("methods", join_methods(methods, build_entry))],
-    );
-    vec![("src/main.rs", main), ("src/types.rs", types(methods)), ("build.rs", build)]
+
+    let services = Method::by_service(methods).into_iter();
+    let services = services.map(|methods| format!("&[\n{}\n],", join_methods(&methods, build_entry)));
+    let build = fill_template(include_str!("../templates/tonic_build.rs"), &[("services", services.collect())]);
+
+    files.extend([("src/types.rs".to_owned(), types(methods)), ("build.rs".to_owned(), build)]);
+    files
 }
 
 /// Returns the method's entry in the list of the build script.
@@ -32,94 +36,48 @@ fn build_entry(method: Method) -> String {
 
 fn implementation(method: Method) -> String {
     let (name, request, response) = (method.name(), request_type(method), response_type(method));
+    let arguments = match method.shape {
+        Shape::Order => "let order = request.into_inner();".to_owned(),
+        Shape::Mixed => format!(
+            "let {request} {{ name, order, urgent }} = request.into_inner();
+    let Some(order) = order else {{ return Err(Status::invalid_argument(\"no order\")) }};"
+        ),
+    };
+
     format!(
         "async fn {name}(&self, request: Request<{request}>) -> Result<Response<{response}>, Status> {{
-    let request = request.into_inner();
+    {arguments}
     {}
+    Ok(Response::new(receipt))
 }}",
-        body(method)
+        method.body("Status::out_of_range(\"too large\")")
     )
-}
-
-fn body(method: Method) -> String {
-    let number = method.number;
-    match method.shape {
-        Shape::Number => "let n = request.n.checked_mul(request.n);
-    n.map(|n| Response::new(Number { n })).ok_or_else(|| Status::out_of_range(\"too large\"))"
-            .to_owned(),
-        Shape::Text => "if request.text.is_empty() { Err(Status::invalid_argument(\"empty\")) } \
-                        else { Ok(Response::new(request)) }"
-            .to_owned(),
-        Shape::Triple => {
-            "let sum = u64::from(request.left) + u64::from(request.right) + u64::from(request.wide);
-    Ok(Response::new(Sum { sum }))"
-                .to_owned()
-        }
-        Shape::List => "if request.id == 0 { Err(Status::not_found(\"unknown\")) } \
-                        else { Ok(Response::new(Tags { tags: request.tags })) }"
-            .to_owned(),
-        Shape::Order => {
-            format!(
-                "Ok(Response::new(Receipt{number} {{ id: request.id, total: request.price, paid: true }}))"
-            )
-        }
-        Shape::Mixed => format!(
-            "let order = request.order.ok_or_else(|| Status::invalid_argument(\"no order\"))?;
-    let paid = request.urgent && !request.name.is_empty();
-    Ok(Response::new(Receipt{number} {{ id: order.id, total: order.price, paid }}))"
-        ),
-    }
 }
 
 fn request_type(method: Method) -> String {
     match method.shape {
-        Shape::Number => "Number".to_owned(),
-        Shape::Text => "Text".to_owned(),
-        Shape::Triple => "Triple".to_owned(),
         Shape::Order => format!("Order{}", method.number),
-        Shape::List => "List".to_owned(),
         Shape::Mixed => format!("Mixed{}", method.number),
     }
 }
 
 fn response_type(method: Method) -> String {
-    match method.shape {
-        Shape::Number => "Number".to_owned(),
-        Shape::Text => "Text".to_owned(),
-        Shape::Triple => "Sum".to_owned(),
-        Shape::List => "Tags".to_owned(),
-        Shape::Order | Shape::Mixed => format!("Receipt{}", method.number),
-    }
+    format!("Receipt{}", method.number)
 }
 
 /// Returns the request message of a call that succeeds.
 fn request_literal(method: Method) -> String {
+    let (number, order) = (method.number, method.order_literal());
     match method.shape {
-        Shape::Number => "Number { n: 3 }".to_owned(),
-        Shape::Text => "Text { text: String::from(\"text\") }".to_owned(),
-        Shape::Triple => "Triple { left: 1, right: 2, wide: true }".to_owned(),
-        Shape::Order => method.order_literal(),
-        Shape::List => "List { id: 7, tags: vec![String::from(\"tag\")] }".to_owned(),
-        Shape::Mixed => {
-            let (number, order) = (method.number, method.order_literal());
-            format!("Mixed{number} {{ name: String::from(\"name\"), order: Some({order}), urgent: true }}")
-        }
+        Shape::Order => order,
+        Shape::Mixed => format!("Mixed{number} {{ name: String::from(\"name\"), order: Some({order}), urgent: true }}"),
     }
 }
 
 /// Returns the message types as prost generates them.
 fn types(methods: &[Method]) -> String {
-    let shared = [
-        message("Number", &[("int64", "n: i64")]),
-        message("Text", &[("string", "text: String")]),
-        message("Triple", &[("uint32", "left: u32"), ("uint32", "right: u32"), ("bool", "wide: bool")]),
-        message("Sum", &[("uint64", "sum: u64")]),
-        message("List", &[("uint64", "id: u64"), ("string, repeated", "tags: Vec<String>")]),
-        message("Tags", &[("string, repeated", "tags: Vec<String>")]),
-    ];
-    let own = methods.iter().filter(|method| method.has_structs()).map(|method| structs(*method));
-    let messages: Vec<_> = shared.into_iter().chain(own).collect();
-    format!("//! The messages of the sample service.\n{}", messages.concat())
+    let messages: String = methods.iter().map(|method| structs(*method)).collect();
+    format!("//! The messages of the sample services.\n{messages}")
 }
 
 fn structs(Method { number, shape }: Method) -> String {

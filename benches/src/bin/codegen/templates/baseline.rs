@@ -1,18 +1,11 @@
-//! The sample service without a framework: types and plain functions, called in one process.
+//! The sample services without a framework: types and plain functions, called in one process.
 
+// {modules}
 mod types;
 
-use types::*;
-
-// {methods}
-
-async fn calls() -> usize {
+#[tokio::main]
+async fn main() {
     let mut answered = 0;
     // {calls}
-    answered
-}
-
-#[tokio::main(flavor = "current_thread")]
-async fn main() {
-    println!("answered={}", calls().await);
+    println!("answered={answered}");
 }

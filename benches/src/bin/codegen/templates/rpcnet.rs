@@ -1,34 +1,19 @@
-//! The sample service over RpcNet.
+//! The sample services in a worker of RpcNet, which calls itself.
 
+// {modules}
 mod types;
 
-use std::error::Error;
+use rpcnet_app::prelude::*;
 
-use types::*;
+#[tokio::main]
+async fn main() -> rpcnet::Result<()> {
+    let app = App::from_env()?.bind().await?;
+    let client = app.client();
+    // {servers}
+    tokio::spawn(app.run());
 
-#[rpcnet::rpc_trait]
-pub trait Sample {
-    // {declarations}
-}
-
-struct Worker;
-
-impl Sample for Worker {
-    // {methods}
-}
-
-async fn calls(client: SampleClient) -> usize {
     let mut answered = 0;
     // {calls}
-    answered
-}
-
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let server = rpcnet::Server::builder().service(SampleServer::new(Worker)).bind("127.0.0.1:0").await?;
-    let address = server.local_addr();
-    tokio::spawn(server.serve());
-    let client = SampleClient::connect(address).await?;
-    println!("answered={}", calls(client).await);
+    println!("answered={answered}");
     Ok(())
 }

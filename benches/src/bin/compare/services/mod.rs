@@ -66,7 +66,7 @@ pub(crate) fn measure(
 
     // A percentile needs more calls than a rate. The callers bring their own messages.
     let length = if workload.pattern.is_paced() { args.duration * 4 } else { args.duration };
-    group.measure(Point { bytes: 0, callers: workload.pattern.callers() }, length)
+    group.measure(Point { bytes: 0, callers: workload.callers }, length)
 }
 
 /// Runs a client of `servers`, or without them a server, until its standard input is closed.

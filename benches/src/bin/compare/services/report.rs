@@ -21,15 +21,19 @@ impl Report {
         self.measurements.entry((workload, framework)).or_default().push(measured);
     }
 
-    /// Returns the median of each ratio, as fields of the summary line.
+    /// Returns the median of each ratio, as fields of the summary line. With few callers, a run varies more from one start of the
+    /// processes to the next, so the worst ratio has a field too.
     pub(crate) fn summary(&self) -> Vec<String> {
         let mut fields = Vec::new();
         for &workload in &self.rows {
             let name = workload.to_string().replace('-', "_");
             for &peer in Framework::PEERS {
-                fields.extend(
-                    self.ratio(workload, peer).map(|ratio| format!("{name}_vs_{peer}={:.2}", ratio.median)),
-                );
+                let Some(ratio) = self.ratio(workload, peer) else { continue };
+
+                fields.push(format!("{name}_vs_{peer}={:.2}", ratio.median));
+                if workload.has_few_callers() {
+                    fields.push(format!("{name}_worst_vs_{peer}={:.2}", ratio.min));
+                }
             }
         }
         fields
@@ -62,7 +66,7 @@ impl fmt::Display for Report {
             let rounds = || self.rounds(workload, Framework::RpcNet);
             let rate = Spread::of(rounds().map(|measured| measured.calls_per_second));
             let cpu = Spread::of(rounds().map(|measured| measured.cpu_per_call));
-            write!(f, "| {workload} | {} | {rate:.0} | {:.1} |", workload.pattern.callers(), cpu.median)?;
+            write!(f, "| {workload} | {} | {rate:.0} | {:.1} |", workload.callers, cpu.median)?;
             write!(f, " {:.1} |", Spread::of(rounds().map(|measured| measured.latencies[1] / 1e3)))?;
 
             for &peer in Framework::PEERS {

@@ -14,6 +14,8 @@ pub(crate) struct Workload {
     pub(crate) has_tls: bool,
     pub(crate) pattern: Pattern,
     pub(crate) types: Types,
+    /// The number of tasks that each make one call after the other.
+    pub(crate) callers: usize,
 }
 
 /// The calls of a workload.
@@ -97,14 +99,28 @@ impl Workload {
         ];
         let patterns = [&[Pattern::Waiting][..], &echoes, &streams, &rest].concat();
 
-        let plain = |pattern| Self { is_cluster: false, has_tls: false, pattern, types: Types::Plain };
+        let plain = Self::plain;
         let clusters = [Pattern::Waiting, echoes[0], echoes[1], echoes[3], Pattern::Keyed]
             .map(|pattern| Self { is_cluster: true, ..plain(pattern) });
+        let few_callers = [1, 8].map(|callers| Self { callers, ..clusters[0] });
         let with_tls = Self { has_tls: true, ..clusters[3] };
         let others = echoes.into_iter().flat_map(|pattern| {
             [Types::Newer, Types::Sparse, Types::Tagged].map(|types| Self { types, ..plain(pattern) })
         });
-        clusters.into_iter().chain([with_tls]).chain(patterns.into_iter().map(plain)).chain(others).collect()
+
+        let apps = few_callers.into_iter().chain(clusters).chain([with_tls]);
+        apps.chain(patterns.into_iter().map(plain)).chain(others).collect()
+    }
+
+    /// Returns the workload of a pattern on a plain channel.
+    fn plain(pattern: Pattern) -> Self {
+        let callers = pattern.usual_callers();
+        Self { is_cluster: false, has_tls: false, pattern, types: Types::Plain, callers }
+    }
+
+    /// Returns whether the workload has fewer callers than its pattern usually has.
+    pub(crate) fn has_few_callers(self) -> bool {
+        self.callers < self.pattern.usual_callers()
     }
 
     pub(crate) fn servers(self) -> usize {
@@ -142,7 +158,7 @@ impl Workload {
 }
 
 impl Pattern {
-    pub(crate) fn callers(self) -> usize {
+    fn usual_callers(self) -> usize {
         match self {
             Self::Stream { .. } | Self::Files => 1,
             Self::Echo(Content::Blob) => 4,
@@ -213,6 +229,9 @@ impl fmt::Display for Workload {
             Pattern::BesideLarge => f.write_str("beside-large"),
             Pattern::BesideBlocking => f.write_str("beside-blocking"),
         }?;
+        if self.has_few_callers() {
+            write!(f, "-{}", self.callers)?;
+        }
         f.write_str(if self.has_tls { "-tls" } else { "" })?;
         f.write_str(match self.types {
             Types::Plain => "",
