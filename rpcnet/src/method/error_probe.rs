@@ -5,7 +5,7 @@ use std::{error::Error, fmt, ops::Deref};
 use super::Method;
 use crate::{
     base::causes::sources,
-    codec::WireValue,
+    codec::{Layout, WireValue},
     descriptor::{PrintError, PrintedError},
 };
 
@@ -23,9 +23,7 @@ impl<A, T, E: Error + WireValue> ByError<A, T, E> {
     /// Prints errors with their causes.
     #[inline]
     pub fn with_error_printer(&self) -> Method<A, T, E> {
-        self.set_printer(|layout, bytes| {
-            layout.decode::<E>(bytes).ok().map(|error| PrintedError::new(&error, &WithCauses(&error)))
-        })
+        self.set_printer(print_with_causes::<E>)
     }
 }
 
@@ -33,9 +31,7 @@ impl<A, T, E: fmt::Display + WireValue> ByDisplay<A, T, E> {
     /// Prints errors with `Display`.
     #[inline]
     pub fn with_error_printer(&self) -> Method<A, T, E> {
-        self.set_printer(|layout, bytes| {
-            layout.decode::<E>(bytes).ok().map(|error| PrintedError::new(&error, &error))
-        })
+        self.set_printer(print_with_display::<E>)
     }
 }
 
@@ -43,9 +39,7 @@ impl<A, T, E: fmt::Debug + WireValue> ByDebug<A, T, E> {
     /// Prints errors with `Debug`.
     #[inline]
     pub fn with_error_printer(&self) -> Method<A, T, E> {
-        self.set_printer(|layout, bytes| {
-            layout.decode::<E>(bytes).ok().map(|error| PrintedError::new(&error, &format_args!("{error:?}")))
-        })
+        self.set_printer(print_with_debug::<E>)
     }
 }
 
@@ -53,7 +47,7 @@ impl<A, T, E: WireValue> ByName<A, T, E> {
     /// Prints the name of the variant, or else that of the type.
     #[inline]
     pub fn with_error_printer(&self) -> Method<A, T, E> {
-        self.set_printer(|layout, bytes| layout.decode::<E>(bytes).ok().as_ref().map(PrintedError::name_of))
+        self.set_printer(print_name::<E>)
     }
 }
 
@@ -71,7 +65,7 @@ impl<A, T, E> Method<A, T, E> {
 
     #[inline]
     fn set_printer(&self, print: PrintError) -> Self {
-        self.layout.print_error.get_or_init(|| print);
+        let _ = self.layout.print_error.set(print);
         *self
     }
 }
@@ -82,6 +76,27 @@ impl<M> Deref for ErrorProbe<M> {
     fn deref(&self) -> &M {
         &self.0
     }
+}
+
+// These functions depend only on the error type, so the methods that share one also share their code.
+
+fn print_with_causes<E: Error + WireValue>(layout: &Layout, bytes: &[u8]) -> Option<PrintedError> {
+    let error = layout.decode::<E>(bytes).ok()?;
+    Some(PrintedError::new(&error, &WithCauses(&error)))
+}
+
+fn print_with_display<E: fmt::Display + WireValue>(layout: &Layout, bytes: &[u8]) -> Option<PrintedError> {
+    let error = layout.decode::<E>(bytes).ok()?;
+    Some(PrintedError::new(&error, &error))
+}
+
+fn print_with_debug<E: fmt::Debug + WireValue>(layout: &Layout, bytes: &[u8]) -> Option<PrintedError> {
+    let error = layout.decode::<E>(bytes).ok()?;
+    Some(PrintedError::new(&error, &format_args!("{error:?}")))
+}
+
+fn print_name<E: WireValue>(layout: &Layout, bytes: &[u8]) -> Option<PrintedError> {
+    Some(PrintedError::name_of(&layout.decode::<E>(bytes).ok()?))
 }
 
 struct WithCauses<'a>(&'a dyn Error);

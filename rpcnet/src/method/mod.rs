@@ -3,21 +3,21 @@
 //! The trait bounds are checked once, where a [`Method`] is created, and its functions are stored. Generated clients
 //! and servers therefore need no bounds of their own: a type that does not implement `Serialize` causes one compiler
 //! error, at that type, and not one in every function that uses it.
+//!
+//! Each generic function here is compiled for each method of a user's program, and so is each closure in it. They are therefore thin
+//! shells around functions without type parameters. The benchmark `codegen` measures the result.
 
 mod error_probe;
+mod marshaller;
 
-use std::{any::TypeId, cell::Cell, ops::Deref};
+use std::{any::TypeId, ops::Deref};
 
-use bytes::{Bytes, BytesMut};
-
+pub(crate) use self::marshaller::{Encoded, Marshaller};
 use crate::{
-    base::{AppError, Attachment, HttpStatus},
-    codec::{CodecError, Codecs, Layout, MessageType, SharedMessage, WireValue, reflect::Traceable},
+    base::{AppError, HttpStatus},
+    codec::{Layout, MessageType, WireValue, reflect::Traceable},
     descriptor::{DescribedType, MethodDescriptor, MethodLayout, TypePair},
-    streaming::{
-        Streaming,
-        encoding::{decode_items, encode_items},
-    },
+    streaming::Streaming,
 };
 
 /// A method with the arguments `A`, a tuple, that returns `Result<T, E>`.
@@ -51,7 +51,7 @@ impl<A, T, E> Method<A, T, E> {
     #[inline]
     #[must_use]
     pub fn with_described_types(self, types: &'static [DescribedType]) -> Self {
-        self.layout.described_types.get_or_init(|| types);
+        let _ = self.layout.described_types.set(types);
         self
     }
 
@@ -73,11 +73,13 @@ pub struct HttpStatusProbe<A, T, E>(pub Method<A, T, E>);
 impl<A, T, E: HttpStatus + WireValue> HttpStatusProbe<A, T, E> {
     /// Returns the method, whose layout can now read the status of an error.
     pub fn with_http_status(&self) -> Method<A, T, E> {
-        self.layout
-            .http_status
-            .get_or_init(|| |layout, error| Some(layout.decode::<E>(error).ok()?.http_status()));
+        let _ = self.layout.http_status.set(read_http_status::<E>);
         self.0
     }
+}
+
+fn read_http_status<E: HttpStatus + WireValue>(layout: &Layout, error: &[u8]) -> Option<u16> {
+    Some(layout.decode::<E>(error).ok()?.http_status())
 }
 
 impl<A, T, E> Deref for HttpStatusProbe<A, T, E> {
@@ -113,7 +115,7 @@ impl<T, E: WireValue> ResponseMarshallers<T, E> {
         let types = const { &[MessageType::of::<V>(), MessageType::of::<E>()] };
         Self {
             ok,
-            err: Marshaller::new(),
+            err: Marshaller::of_value(),
             err_is_app_error: TypeId::of::<E>() == TypeId::of::<AppError>(),
             types,
         }
@@ -122,139 +124,12 @@ impl<T, E: WireValue> ResponseMarshallers<T, E> {
 
 /// Returns the marshallers of a `Result<T, E>`.
 pub fn response_marshallers<T: WireValue, E: WireValue>() -> ResponseMarshallers<T, E> {
-    ResponseMarshallers::new::<T>(Marshaller::new())
+    ResponseMarshallers::new::<T>(Marshaller::of_value())
 }
 
 /// Returns the marshallers of a `Result<Streaming<T>, E>`.
 pub fn streaming_response_marshallers<T: WireValue, E: WireValue>() -> ResponseMarshallers<Streaming<T>, E> {
-    ResponseMarshallers::new::<T>(Marshaller {
-        encode: |layout, codecs, items, _, _| Ok(Some(encode_items(layout, codecs, items))),
-        decode: |layout, _, items| Ok(decode_items(layout, items)),
-    })
-}
-
-/// The encoded items of a stream, if a message has one.
-type Items = Option<Streaming<Bytes>>;
-
-/// Encodes and decodes the values of a type. `L` contains the layout of the type.
-pub(crate) struct Marshaller<T, L: 'static = Layout> {
-    /// Appends the encoded value to a buffer.
-    encode: fn(&'static L, Codecs, T, &mut BytesMut, Attachments<'_>) -> Result<Items, CodecError>,
-    decode: fn(&'static L, &[u8], Items) -> Result<T, CodecError>,
-}
-
-type Attachments<'a> = Option<&'a mut Vec<Attachment>>;
-
-/// An encoded value.
-pub(crate) struct Encoded {
-    pub(crate) payload: Bytes,
-    /// Empty unless the codecs allow them.
-    pub(crate) attachments: Vec<Attachment>,
-    pub(crate) items: Items,
-}
-
-/// The maximum size of a value that is encoded into the buffer of the thread and then copied. This takes one allocation of
-/// the right size, while a buffer that grows during encoding takes several. For larger values, the copy costs more than it
-/// saves.
-const SCRATCH_BYTES_MAX: usize = 4 << 10;
-
-thread_local! {
-    static SCRATCH_BUFFER: Cell<Option<BytesMut>> = const { Cell::new(None) };
-}
-
-impl<T, L> Marshaller<T, L> {
-    pub(crate) fn encode_message(
-        &self,
-        layout: &'static L,
-        codecs: Codecs,
-        value: T,
-    ) -> Result<Encoded, CodecError> {
-        let (mut scratch, mut attachments) = (take_scratch_buffer(), Vec::new());
-        let items = (self.encode)(
-            layout,
-            codecs,
-            value,
-            &mut scratch,
-            codecs.attachments.then_some(&mut attachments),
-        )?;
-        Ok(Encoded { payload: finish_message(scratch), attachments, items })
-    }
-
-    /// Decodes a value, whose large `Bytes` can be a slice of `message`.
-    #[inline]
-    pub(crate) fn decode_message(
-        &self,
-        layout: &'static L,
-        message: &Bytes,
-        items: Items,
-    ) -> Result<T, CodecError> {
-        let _shared = SharedMessage::new(message);
-        (self.decode)(layout, message, items)
-    }
-}
-
-/// The buffer is taken, not borrowed, because a `Serialize` of the user can encode another value. That one then uses a new buffer.
-fn take_scratch_buffer() -> BytesMut {
-    SCRATCH_BUFFER.try_with(Cell::take).ok().flatten().unwrap_or_default()
-}
-
-/// Returns the message in `scratch`, and keeps a small buffer for the next one. Not generic, so that it is compiled only once.
-fn finish_message(mut scratch: BytesMut) -> Bytes {
-    if scratch.capacity() > SCRATCH_BYTES_MAX {
-        return scratch.freeze();
-    }
-
-    let bytes = Bytes::copy_from_slice(&scratch);
-    scratch.clear();
-    // This fails if the thread is ending.
-    let _ = SCRATCH_BUFFER.try_with(|buffer| buffer.set(Some(scratch)));
-    bytes
-}
-
-impl<T, L> Clone for Marshaller<T, L> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<T, L> Copy for Marshaller<T, L> {}
-
-impl<T: WireValue> Marshaller<T> {
-    fn new() -> Self {
-        Self {
-            encode: |layout, codecs, value, out, attachments| {
-                layout.encode_with_attachments(codecs, &value, out, attachments).map(|()| None)
-            },
-            decode: |layout, bytes, _| layout.decode(bytes),
-        }
-    }
-}
-
-impl<A: WireValue> RequestMarshaller<A> {
-    fn without_stream(types: TypePair) -> Self {
-        let marshaller = Marshaller::<A, MethodLayout> {
-            encode: |layout, codecs, arguments, out, attachments| {
-                layout.arguments.encode_with_attachments(codecs, &arguments, out, attachments).map(|()| None)
-            },
-            decode: |layout, bytes, _| layout.arguments.decode(bytes),
-        };
-        Self(marshaller, types)
-    }
-}
-
-impl<A: WireValue, I: WireValue> RequestMarshaller<(A, Streaming<I>)> {
-    fn with_stream(types: TypePair) -> Self {
-        let marshaller = Marshaller::<(A, Streaming<I>), MethodLayout> {
-            encode: |layout, codecs, (arguments, items), out, attachments| {
-                layout.arguments.encode_with_attachments(codecs, &arguments, out, attachments)?;
-                Ok(Some(encode_items(&layout.request_item, codecs, items)))
-            },
-            decode: |layout, bytes, items| {
-                Ok((layout.arguments.decode(bytes)?, decode_items(&layout.request_item, items)))
-            },
-        };
-        Self(marshaller, types)
-    }
+    ResponseMarshallers::new::<T>(Marshaller::of_stream())
 }
 
 /// The types of these arguments and of the items of a stream.
@@ -275,12 +150,12 @@ macro_rules! arguments {
     ($arguments:ident $upload:ident: $($types:ident)*) => {
         /// Returns the marshaller for this number of arguments.
         pub fn $arguments<$($types: WireValue),*>() -> RequestMarshaller<($($types,)*)> {
-            RequestMarshaller::without_stream(&request_types!($($types)*; ()))
+            RequestMarshaller(Marshaller::of_arguments(), &request_types!($($types)*; ()))
         }
 
         /// Returns the marshaller for this number of arguments and a stream of `I`.
         pub fn $upload<$($types: WireValue,)* I: WireValue>() -> RequestMarshaller<(($($types,)*), Streaming<I>)> {
-            RequestMarshaller::with_stream(&request_types!($($types)*; I))
+            RequestMarshaller(Marshaller::of_upload(), &request_types!($($types)*; I))
         }
     };
 }

@@ -218,7 +218,7 @@ pub fn named_to_json(message: &[u8]) -> Option<Bytes> {
 }
 
 /// Decodes the plain JSON of the only argument of a method.
-pub fn decode_plain<T: serde::Serialize + serde::de::DeserializeOwned>(
+pub fn decode_plain<T: serde::Serialize + serde::de::DeserializeOwned + 'static>(
     json: &[u8],
 ) -> Result<T, crate::CodecError> {
     use crate::codec::{Parameters, plain};
@@ -228,7 +228,7 @@ pub fn decode_plain<T: serde::Serialize + serde::de::DeserializeOwned>(
 }
 
 /// Decodes a message of the named codec or of JSON, with the checks of a generated server.
-pub fn decode_with_names<T: serde::Serialize + serde::de::DeserializeOwned>(
+pub fn decode_with_names<T: serde::Serialize + serde::de::DeserializeOwned + 'static>(
     message: &[u8],
 ) -> Result<T, crate::CodecError> {
     crate::codec::decode_with_names(message, None)

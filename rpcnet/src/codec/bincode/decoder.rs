@@ -122,15 +122,17 @@ impl<'de> Decoder<'de> {
         Ok(value)
     }
 
-    /// Decodes a `T` with `level`, one nesting level deeper.
+    /// Starts a value of `size` bytes, one nesting level deeper.
     #[inline]
-    fn with_nesting<T>(&mut self, level: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        self.memory.consume(size_of::<T>().saturating_sub(self.outer_size))?;
+    fn enter(&mut self, size: usize) -> Result {
+        self.memory.consume(size.saturating_sub(self.outer_size))?;
         self.depth_left = self.depth_left.checked_sub(1).ok_or_else(CodecError::too_deep)?;
+        Ok(())
+    }
 
-        let result = level(self);
+    #[inline]
+    fn leave(&mut self) {
         self.depth_left += 1;
-        result
     }
 
     #[inline]
@@ -151,8 +153,21 @@ impl<'de> Decoder<'de> {
         result
     }
 
-    /// Reads a list element by element.
+    #[inline]
+    fn read_option<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        if !self.take_flag()? {
+            return visitor.visit_none();
+        }
+        self.outer_size = size_of::<V::Value>();
+        visitor.visit_some(self)
+    }
+
+    /// Reads a list of numbers in one piece, and other lists element by element.
     fn read_list<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        if let Some(list) = bulk::read_list::<V>(self)? {
+            return Ok(list);
+        }
+
         let mut elements = Elements::<true> { left: self.take_unsigned()?, decoder: self };
         let result = visitor.visit_seq(&mut elements);
 
@@ -222,6 +237,17 @@ macro_rules! deserialize_signed {
     )*};
 }
 
+/// Evaluates `$content` for the value of the visitor `V`, one nesting level deeper. A function with a closure would be two more
+/// functions for each type.
+macro_rules! nested {
+    ($decoder:ident, $content:expr) => {{
+        $decoder.enter(const { size_of::<V::Value>() })?;
+        let result = $content;
+        $decoder.leave();
+        result
+    }};
+}
+
 macro_rules! unsupported {
     ($($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
@@ -265,13 +291,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     #[inline]
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| {
-            if !decoder.take_flag()? {
-                return visitor.visit_none();
-            }
-            decoder.outer_size = size_of::<V::Value>();
-            visitor.visit_some(decoder)
-        })
+        nested!(self, self.read_option(visitor))
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -283,22 +303,19 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: Name, visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| {
-            decoder.outer_size = size_of::<V::Value>();
-            visitor.visit_newtype_struct(decoder)
+        nested!(self, {
+            self.outer_size = size_of::<V::Value>();
+            visitor.visit_newtype_struct(&mut *self)
         })
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| match bulk::read_list::<V>(decoder)? {
-            Some(list) => Ok(list),
-            None => decoder.read_list(visitor),
-        })
+        nested!(self, self.read_list(visitor))
     }
 
     #[inline]
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| decoder.read_fields(len, visitor))
+        nested!(self, self.read_fields(len, visitor))
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: Name, len: usize, visitor: V) -> Result<V::Value> {
@@ -306,7 +323,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| decoder.read_map(visitor))
+        nested!(self, self.read_map(visitor))
     }
 
     #[inline]
@@ -316,11 +333,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         fields: &'static [Name],
         visitor: V,
     ) -> Result<V::Value> {
-        self.deserialize_tuple(fields.len(), visitor)
+        nested!(self, self.read_fields(fields.len(), visitor))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: Name, _: &'static [Name], visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| visitor.visit_enum(decoder))
+        nested!(self, visitor.visit_enum(&mut *self))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -334,20 +351,33 @@ struct Elements<'d, 'de, const HAS_OWN_MEMORY: bool> {
     left: usize,
 }
 
+impl<const HAS_OWN_MEMORY: bool> Elements<'_, '_, HAS_OWN_MEMORY> {
+    /// Counts the next element, which takes `size` bytes of memory.
+    #[inline]
+    fn start_element(&mut self, size: usize) -> Result {
+        let decoder = &mut *self.decoder;
+        decoder.elements_left = decoder.elements_left.checked_sub(1).ok_or_else(too_many_elements)?;
+        if HAS_OWN_MEMORY {
+            decoder.memory.consume(size)?;
+        }
+
+        decoder.outer_size = size;
+        self.left -= 1;
+        Ok(())
+    }
+}
+
 impl<'de, const HAS_OWN_MEMORY: bool> SeqAccess<'de> for Elements<'_, 'de, HAS_OWN_MEMORY> {
     type Error = CodecError;
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.decoder.elements_left =
-            self.decoder.elements_left.checked_sub(1).ok_or_else(too_many_elements)?;
-        if HAS_OWN_MEMORY {
-            self.decoder.memory.consume(size_of::<S::Value>())?;
+        if self.left == 0 {
+            return Ok(None);
         }
 
-        self.left = left;
-        self.decoder.read_seed(seed).map(Some)
+        self.start_element(const { size_of::<S::Value>() })?;
+        seed.deserialize(&mut *self.decoder).map(Some)
     }
 
     /// Collections allocate memory for the hint. A message cannot contain more elements than bytes, unless their size is zero.

@@ -11,7 +11,11 @@ use crate::{
     base::{Attachment, MethodId},
     codec::{
         CodecError, NESTING_DEPTH_MAX, json,
-        model::{bulk::Numbers, erased::ErasedSerialize, shared_bytes::as_bytes},
+        model::{
+            bulk::{Numbers, may_be_numbers},
+            erased::ErasedSerialize,
+            shared_bytes::as_bytes,
+        },
     },
 };
 
@@ -65,7 +69,7 @@ pub(in crate::codec) enum ShapeCheck<'s> {
 }
 
 /// Appends a value to a buffer.
-pub(in crate::codec) struct Encoder<'e> {
+pub(crate) struct Encoder<'e> {
     out: &'e mut BytesMut,
     /// If present, large `Bytes` are added here instead of being copied to `out`.
     pub(super) attachments: Option<&'e mut Vec<Attachment>>,
@@ -145,6 +149,16 @@ impl<'e> Encoder<'e> {
             value.serialize(self)
         } else if let Some(numbers) = Numbers::of(value) {
             self.put_numbers(numbers)
+        } else {
+            value.serialize(self)
+        }
+    }
+
+    /// Like [`put_value`](Self::put_value), but compiles its casts only for types of the same size as those that it looks for.
+    #[inline]
+    pub(in crate::codec) fn put_sized<T: Serialize>(&mut self, value: &T) -> Result {
+        if const { may_be_numbers::<T>() || size_of::<T>() == size_of::<Bytes>() } {
+            self.put_value(value)
         } else {
             value.serialize(self)
         }
@@ -387,7 +401,7 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
 }
 
 /// An open list, map, tuple or struct.
-pub(in crate::codec) struct Container<'c, 'e> {
+pub(crate) struct Container<'c, 'e> {
     encoder: &'c mut Encoder<'e>,
     /// Empty for a container without a name, whose shape is not checked.
     name: Name,

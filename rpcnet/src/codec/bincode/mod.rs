@@ -11,7 +11,7 @@ mod decoder;
 pub(super) mod encoder;
 
 use bytes::BytesMut;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 use self::{
     decoder::Decoder,
@@ -20,11 +20,11 @@ use self::{
 use super::{Codec, CodecError};
 use crate::base::Attachment;
 
-/// Appends a message to `out`. Its large `Bytes` go to `attachments` instead, if that is present. Leaves `out` unchanged and
-/// `attachments` empty if this fails.
+/// Appends the value that `put` writes to `out`. Its large `Bytes` go to `attachments` instead, if that is present. Leaves `out`
+/// unchanged and `attachments` empty if this fails.
 #[inline]
-pub(super) fn encode<T: Serialize + ?Sized>(
-    value: &T,
+pub(super) fn encode(
+    put: impl FnOnce(&mut Encoder<'_>) -> Result<(), CodecError>,
     shapes: ShapeCheck<'_>,
     out: &mut BytesMut,
     mut attachments: Option<&mut Vec<Attachment>>,
@@ -34,7 +34,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(
     encoder.attachments = attachments.as_deref_mut();
 
     // The length in front of an attachment starts with a byte that no prefix of a codec contains.
-    match encoder.put_value(value) {
+    match put(&mut encoder) {
         Ok(()) if Codec::of_message(&out[start..]) == Codec::Bincode => Ok(()),
         result => Err(discard(result.err(), out, start, attachments)),
     }
@@ -56,7 +56,9 @@ fn discard(
 #[inline(never)]
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut decoder = Decoder::new(bytes);
-    let value = T::deserialize(&mut decoder)?;
-    decoder.check_end()?;
-    Ok(value)
+    let decoded = T::deserialize(&mut decoder);
+    if decoded.is_ok() {
+        decoder.check_end()?;
+    }
+    decoded
 }

@@ -8,8 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Serialize, de::DeserializeOwned};
-
 use super::{
     abridged::{Abridged, Edit},
     decoded::{Decoded, PartKind},
@@ -18,7 +16,9 @@ use super::{
 use crate::{
     base::time::Clocks,
     codec::{
-        Codec, CodecError, json,
+        Codec, CodecError,
+        any_value::{BoxedValue, ReadBoxed},
+        json,
         model::{
             arguments::{Parameters, locate_in_message},
             backtracking,
@@ -28,13 +28,11 @@ use crate::{
             hash::hash,
         },
         named,
+        reader::ReadValue,
     },
 };
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
-
-/// Decodes a value of the type.
-type Read = fn(&mut ErasedDeserializer<'_, '_>) -> Result<Decoded>;
 
 /// Two values that no usual type accepts.
 const INVALID_LIST: &str = r#"[{"$bytes":"/w=="},true],"#;
@@ -47,28 +45,42 @@ const UNKNOWN_VARIANT: &str = "unknown variant or field beside a flattened `Opti
                                first, or give the enum a `tag`, so that a new field does not look like a new variant)";
 
 /// Decodes a message of the named codec or of JSON.
-pub(crate) fn decode<T: Serialize + DeserializeOwned>(
+pub(in crate::codec) fn decode_boxed(
+    read: ReadBoxed,
+    message: &[u8],
+    parameters: Option<Parameters<'_>>,
+) -> Result<BoxedValue> {
+    let mut value = None;
+    let store: ReadValue<'_> = &mut |deserializer| read(deserializer).map(|read| value = Some(read));
+    let (result, failures) = Failures::observe(|| match Codec::of_message(message) {
+        Codec::Named => named::decode_with(message, parameters, store),
+        _ => json::decode_with(message, parameters, store),
+    });
+
+    result?;
+    let value = value.expect("a decoding succeeds only if it has read a value");
+    if failures.count > 0 {
+        check(message, parameters, &*value, read)?;
+    }
+    Ok(value)
+}
+
+/// [`decode_boxed`] for a known type.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn decode<T: serde::Serialize + serde::de::DeserializeOwned + 'static>(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
 ) -> Result<T> {
-    let (value, failures) = Failures::observe(|| match Codec::of_message(message) {
-        Codec::Named => named::decode::<T>(message, parameters),
-        _ => json::decode(message, parameters),
-    });
+    use crate::codec::any_value::{read_boxed, unbox};
 
-    if failures.count > 0
-        && let Ok(value) = &value
-    {
-        check(message, parameters, value, |source| Ok(Decoded::of(&T::deserialize(source)?)))?;
-    }
-    value
+    unbox(decode_boxed(read_boxed::<T>, message, parameters))
 }
 
 fn check(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
     value: &dyn ErasedSerialize,
-    read: Read,
+    read: ReadBoxed,
 ) -> Result {
     let mut flatten = HasFlatten(false);
     if value.write_to(&mut flatten).is_err() || !flatten.0 {
@@ -167,7 +179,7 @@ struct Search<'s> {
     text: &'s str,
     received: &'s Received<'s>,
     decoded: &'s Decoded,
-    read: Read,
+    read: ReadBoxed,
     work: WorkBudget,
 }
 
@@ -312,7 +324,7 @@ impl Search<'_> {
         let mut space = Vec::new();
         let mut source = json::source_with_space(&text, &mut space);
         let mut deserializer = ErasedDeserializer::new(&mut source, text.len().max(self.text.len()));
-        Ok(Failures::observe(|| (self.read)(&mut deserializer).ok()))
+        Ok(Failures::observe(|| (self.read)(&mut deserializer).ok().map(|value| Decoded::of(&*value))))
     }
 }
 

@@ -193,7 +193,7 @@ impl Layout {
             Ok(())
         };
 
-        let _ = catch_unwind(AssertUnwindSafe(|| (self.message_type.with_value)(self, message, &mut store)));
+        let _ = catch_unwind(AssertUnwindSafe(|| self.with_value(message, &mut store)));
         result
     }
 
@@ -208,7 +208,7 @@ impl Layout {
                 let mut encode = |value: &dyn ErasedSerialize| {
                     self.encode_with_names(codecs.fallback(), false, value, &mut out)
                 };
-                (self.message_type.with_value)(self, message, &mut encode)?;
+                self.with_value(message, &mut encode)?;
 
                 if keep_original {
                     out.put_u8(ORIGINAL_SEPARATOR);
@@ -225,7 +225,7 @@ impl Layout {
     /// Returns a message as JSON, without counting it as sent.
     pub(crate) fn write_as_json(&self, message: &[u8]) -> Result<BytesMut> {
         let mut out = BytesMut::new();
-        (self.message_type.with_value)(self, message, &mut |value| self.encode_json(value, &mut out))?;
+        self.with_value(message, &mut |value| self.encode_json(value, &mut out))?;
         Ok(out)
     }
 

@@ -20,6 +20,7 @@ use tracing::debug;
 pub(crate) use self::fallback::FallbackReason;
 use super::{
     Codec, CodecError,
+    any_value::{AnyValue, BoxedValue, unbox},
     bincode::{
         self,
         encoder::{Shape, ShapeCheck},
@@ -77,10 +78,7 @@ pub(crate) struct MessageType {
     /// The type itself, or the elements of a tuple of arguments.
     pub(crate) parts: &'static [Traceable],
     is_tuple: bool,
-    /// Decodes a message and passes its value to a function.
-    pub(crate) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
-    /// Decodes a message, and encodes its value as a generated client does.
-    encode_again: fn(&Layout, &[u8], &mut BytesMut) -> Result<(), CodecError>,
+    whole: Traceable,
 }
 
 pub(crate) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
@@ -93,18 +91,7 @@ impl MessageType {
     pub(crate) const fn with_parts<T: Serialize + DeserializeOwned + 'static>(
         parts: &'static [Traceable],
     ) -> Self {
-        Self {
-            parts,
-            is_tuple: true,
-            with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?),
-            encode_again: |layout, message, out| {
-                let value = layout.decode::<T>(message)?;
-                match layout.encode_bincode(&value, out, None) {
-                    Ok(()) => Ok(()),
-                    Err(_) => layout.encode_with_names(Codec::Json, true, &value, out),
-                }
-            },
-        }
+        Self { parts, is_tuple: true, whole: Traceable::of::<T>() }
     }
 }
 
@@ -267,11 +254,10 @@ impl Layout {
     }
 
     /// Like `encode`, but can add the large `Bytes` of the value to `attachments` instead of `out`.
-    #[inline]
-    pub(crate) fn encode_with_attachments<T: Serialize + 'static>(
+    pub(crate) fn encode_with_attachments(
         &self,
         codecs: Codecs,
-        value: &T,
+        value: &dyn AnyValue,
         out: &mut BytesMut,
         attachments: Option<&mut Vec<Attachment>>,
     ) -> Result<(), CodecError> {
@@ -283,14 +269,14 @@ impl Layout {
     }
 
     #[inline]
-    fn encode_bincode<T: Serialize + 'static>(
+    fn encode_bincode(
         &self,
-        value: &T,
+        value: &dyn AnyValue,
         out: &mut BytesMut,
         attachments: Option<&mut Vec<Attachment>>,
     ) -> Result<(), FallbackReason> {
         let Support::Bincode(shapes) = &self.support else { return Err(FallbackReason::Type) };
-        bincode::encode(value, ShapeCheck::Allow(shapes), out, attachments)
+        bincode::encode(|encoder| value.put(encoder), ShapeCheck::Allow(shapes), out, attachments)
             .map_err(|error| self.log_fallback(&error))
     }
 
@@ -323,28 +309,53 @@ impl Layout {
         &self,
         message: &[u8],
     ) -> Result<T, CodecError> {
-        let decoded = match Codec::of_message(message) {
-            Codec::Bincode => bincode::decode(message),
-            _ => self.decode_with_names(message),
-        };
-        decoded.inspect_err(|_| self.checks_left.store(Self::CHECKS_AFTER_FAILURE, Relaxed))
-    }
-
-    #[inline(never)]
-    fn decode_with_names<T: Serialize + DeserializeOwned>(&self, message: &[u8]) -> Result<T, CodecError> {
-        fn decode<T: Serialize + DeserializeOwned>(
-            message: &[u8],
-            parameters: Option<Parameters<'_>>,
-        ) -> Result<T, CodecError> {
-            match parameters.filter(|_| message.starts_with(plain::PREFIX)) {
-                Some(parameters) => plain::decode(message, parameters),
-                None => dropped::decode(message, parameters),
-            }
+        if !matches!(Codec::of_message(message), Codec::Bincode) {
+            return unbox(self.decode_boxed(const { &Traceable::of::<T>() }, message));
         }
 
-        backtracking::guard(message, self.parameters(), decode, |message, parameters| {
-            drop(decode::<T>(message, parameters));
-        })
+        let decoded = bincode::decode(message);
+        if decoded.is_err() {
+            self.handle_undecodable();
+        }
+        decoded
+    }
+
+    /// Decodes a message of any codec as a value of `traced`.
+    fn decode_boxed(&self, traced: &Traceable, message: &[u8]) -> Result<BoxedValue, CodecError> {
+        let read = traced.deserialize;
+        let decode = move |message: &[u8], parameters: Option<Parameters<'_>>| match parameters
+            .filter(|_| message.starts_with(plain::PREFIX))
+        {
+            Some(parameters) => plain::decode_boxed(read, message, parameters),
+            None => dropped::decode_boxed(read, message, parameters),
+        };
+        let discard =
+            move |message: &[u8], parameters: Option<Parameters<'_>>| drop(decode(message, parameters));
+
+        let decoded = match Codec::of_message(message) {
+            Codec::Bincode => (traced.decode_bincode)(message),
+            _ => backtracking::guard((traced.name)(), message, self.parameters(), decode, discard),
+        };
+        decoded.inspect_err(|_| self.handle_undecodable())
+    }
+
+    #[cold]
+    fn handle_undecodable(&self) {
+        self.checks_left.store(Self::CHECKS_AFTER_FAILURE, Relaxed);
+    }
+
+    /// Decodes a message, and passes its value to a function.
+    pub(crate) fn with_value(&self, message: &[u8], use_value: UseValue<'_>) -> Result<(), CodecError> {
+        use_value(&*self.decode_boxed(&self.message_type.whole, message)?)
+    }
+
+    /// Decodes a message, and encodes its value as a generated client does.
+    fn encode_again(&self, message: &[u8], out: &mut BytesMut) -> Result<(), CodecError> {
+        let value = self.decode_boxed(&self.message_type.whole, message)?;
+        match self.encode_bincode(&*value, out, None) {
+            Ok(()) => Ok(()),
+            Err(_) => self.encode_with_names(Codec::Json, true, &*value, out),
+        }
     }
 
     /// Returns an error if the message is undecodable. Does nothing unless a recent message of this type was undecodable.
@@ -353,7 +364,7 @@ impl Layout {
         if self.checks_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
             return Ok(());
         }
-        (self.message_type.with_value)(self, message, &mut |_| Ok(()))
+        self.with_value(message, &mut |_| Ok(()))
     }
 
     /// Returns bytes that are equal for all messages with equal values. Returns `None` if the message itself has these bytes, or
@@ -370,11 +381,11 @@ impl Layout {
         let convert = || {
             if has_one_bincode && !needs_message {
                 let mut out = BytesMut::new();
-                return (self.message_type.encode_again)(self, message, &mut out).map(|()| out.into());
+                return self.encode_again(message, &mut out).map(|()| out.into());
             }
 
             let mut writer = CanonicalWriter::new();
-            (self.message_type.with_value)(self, message, &mut |value| value.write_to(&mut writer))?;
+            self.with_value(message, &mut |value| value.write_to(&mut writer))?;
             match codec {
                 _ if !needs_message => {}
                 Codec::Named => writer.append_message(&named::to_json(message)?)?,

@@ -48,7 +48,7 @@ impl Layout {
             if self.may_hide_content(message) {
                 return None;
             }
-            (self.message_type.with_value)(self, message, &mut write).ok()
+            self.with_value(message, &mut write).ok()
         };
         catch_unwind(AssertUnwindSafe(convert)).ok()?
     }
@@ -63,7 +63,7 @@ impl Layout {
         }
 
         let mut encoded = BytesMut::with_capacity(message.len());
-        (self.message_type.encode_again)(self, message, &mut encoded).is_err() || encoded != message
+        self.encode_again(message, &mut encoded).is_err() || encoded != message
     }
 
     /// Returns the names of the fields that are `None` in `value`, and have this value also if they are absent.

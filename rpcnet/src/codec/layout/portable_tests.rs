@@ -30,7 +30,7 @@ fn json(text: &str) -> Vec<u8> {
 #[track_caller]
 fn portable(layout: &Layout, text: &str) -> String {
     let mut sent = BytesMut::new();
-    (layout.message_type.encode_again)(layout, &json(text), &mut sent).unwrap();
+    layout.encode_again(&json(text), &mut sent).unwrap();
 
     let form = layout.portable_message(&json(text)).unwrap();
     assert_eq!(layout.portable_message(&sent).as_ref(), Some(&form), "{text}");

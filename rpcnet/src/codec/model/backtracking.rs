@@ -13,7 +13,6 @@
 //! first decoded in a [`trial`], which can be abandoned.
 
 use std::{
-    any::type_name,
     cell::Cell,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     time::{Duration, Instant},
@@ -163,31 +162,34 @@ pub(in crate::codec) fn limit(
     })
 }
 
-type Decode<T> = fn(&[u8], Option<Parameters<'_>>) -> T;
+/// Decodes a message.
+pub(in crate::codec) type Decode<T> = fn(&[u8], Option<Parameters<'_>>) -> T;
 
 /// Runs `decode`, and makes its [`limit`] work without unwinding. `discard` does the same as `decode`, but drops the value.
 #[inline]
 pub(in crate::codec) fn guard<T>(
+    type_name: &'static str,
     message: &[u8],
     parameters: Option<Parameters<'_>>,
-    decode: Decode<Result<T, CodecError>>,
-    discard: Decode<()>,
+    decode: impl Fn(&[u8], Option<Parameters<'_>>) -> Result<T, CodecError>,
+    discard: impl Fn(&[u8], Option<Parameters<'_>>) + Send + 'static,
 ) -> Result<T, CodecError> {
     if cfg!(panic = "unwind") {
         decode(message, parameters)
     } else {
-        decode_after_trial(message, parameters, decode, discard)
+        decode_after_trial(type_name, message, parameters, decode, discard)
     }
 }
 
 pub(in crate::codec) fn decode_after_trial<T>(
+    type_name: &'static str,
     message: &[u8],
     parameters: Option<Parameters<'_>>,
-    decode: Decode<Result<T, CodecError>>,
-    discard: Decode<()>,
+    decode: impl Fn(&[u8], Option<Parameters<'_>>) -> Result<T, CodecError>,
+    discard: impl Fn(&[u8], Option<Parameters<'_>>) + Send + 'static,
 ) -> Result<T, CodecError> {
     within_levels(SHALLOW_LEVELS_MAX, || decode(message, parameters)).unwrap_or_else(|| {
-        run_trial(type_name::<T>(), message.to_vec(), parameters, discard)?;
+        run_trial(type_name, message.to_vec(), parameters, discard)?;
         decode(message, parameters)
     })
 }
@@ -196,7 +198,7 @@ fn run_trial(
     type_name: &'static str,
     message: Vec<u8>,
     parameters: Option<Parameters<'_>>,
-    discard: Decode<()>,
+    discard: impl Fn(&[u8], Option<Parameters<'_>>) + Send + 'static,
 ) -> Result<(), CodecError> {
     let halvings = trial::abandoned(type_name).saturating_sub(ABANDONED_AT_ANY_DEPTH);
     let levels_max = (2 * NESTING_DEPTH_MAX).checked_shr(halvings).unwrap_or(0);

@@ -18,11 +18,23 @@ thread_local! {
     static DECODED_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Also returns the memory of the lists, maps and boxes that `decode` has decoded, in bytes.
-#[inline]
-pub(crate) fn measure_decoded<T>(decode: impl FnOnce() -> T) -> (T, usize) {
-    let before = DECODED_BYTES.get();
-    (decode(), DECODED_BYTES.get().wrapping_sub(before))
+/// Measures the memory of the lists, maps and boxes that this thread decodes.
+#[derive(Clone, Copy)]
+pub(crate) struct DecodedBytes {
+    at_start: usize,
+}
+
+impl DecodedBytes {
+    #[inline]
+    pub(crate) fn start() -> Self {
+        Self { at_start: DECODED_BYTES.get() }
+    }
+
+    /// Returns the bytes since the start.
+    #[inline]
+    pub(crate) fn count(self) -> usize {
+        DECODED_BYTES.get().wrapping_sub(self.at_start)
+    }
 }
 
 /// The memory that the value of a message may take, in bytes.

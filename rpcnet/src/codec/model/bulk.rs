@@ -78,6 +78,11 @@ impl<'v> Numbers<'v> {
     }
 }
 
+/// Returns false if `T` is none of the three lists. In a `const` condition, this keeps [`Numbers::of`] from being compiled for `T`.
+pub(in crate::codec) const fn may_be_numbers<T>() -> bool {
+    size_of::<T>() == size_of::<Vec<u8>>() && std::mem::needs_drop::<T>()
+}
+
 /// The numbers of a list that serde passes one by one: an element of another list, or a list of another type than `Vec`.
 pub(in crate::codec) enum CollectedNumbers {
     U8(Vec<u8>),

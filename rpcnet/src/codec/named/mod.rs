@@ -89,7 +89,7 @@ pub(super) fn decode<T: DeserializeOwned>(
     reader::value_of(|read| decode_with(message, parameters, read))
 }
 
-fn decode_with(
+pub(super) fn decode_with(
     bytes: &[u8],
     parameters: Option<Parameters<'_>>,
     read: ReadValue<'_>,

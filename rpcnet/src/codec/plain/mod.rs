@@ -20,8 +20,6 @@ mod scalar;
 #[cfg(test)]
 mod tests;
 
-use serde::{Serialize, de::DeserializeOwned};
-
 use self::{
     conversions::Conversions,
     lexer::Form,
@@ -31,6 +29,7 @@ use self::{
 pub use self::{error_details::ErrorDetails, output::Output};
 use super::{
     CodecError,
+    any_value::{BoxedValue, ReadBoxed},
     check::received::Received,
     json::arguments,
     model::{arguments::Parameters, backtracking},
@@ -46,17 +45,28 @@ pub const PREFIX: &[u8] = b"\xffJSON\r\t";
 const DISCARDED_MAX: usize = 8;
 
 /// Decodes the arguments of a method. Rejects the members that the types would ignore.
-#[inline(never)]
-pub(crate) fn decode<T: Serialize + DeserializeOwned>(
+pub(super) fn decode_boxed(
+    read: ReadBoxed,
+    message: &[u8],
+    parameters: Parameters<'_>,
+) -> Result<BoxedValue> {
+    let mut target = Target::new(read);
+    decode_into(&mut target, message, parameters)?;
+    Ok(target.into_value())
+}
+
+/// [`decode_boxed`] for a known type.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn decode<T: serde::Serialize + serde::de::DeserializeOwned + 'static>(
     message: &[u8],
     parameters: Parameters<'_>,
 ) -> Result<T> {
-    let mut values = [None, None];
-    decode_into(&mut values, message, parameters)?;
-    Ok(values[0].take().expect("`decode_into` succeeds only if it has read a value"))
+    use super::any_value::{read_boxed, unbox};
+
+    unbox(decode_boxed(read_boxed::<T>, message, parameters))
 }
 
-fn decode_into(target: &mut dyn Target, message: &[u8], parameters: Parameters<'_>) -> Result {
+fn decode_into(target: &mut Target, message: &[u8], parameters: Parameters<'_>) -> Result {
     let arguments = arguments::parse_known(parameters, &message[PREFIX.len()..])?;
     let text = arguments::to_tuple(&arguments);
     let is_missing = |index| arguments.is_missing(index);

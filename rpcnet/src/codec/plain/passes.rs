@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Serialize, de::DeserializeOwned};
-
 use super::{
     Result,
     lexer::{Form, Observations, PlainLexer, Probe, UNKNOWN_TAG},
 };
 use crate::codec::{
     CodecError,
+    any_value::{BoxedValue, ReadBoxed},
     check::{abridged::Abridged, received::Received},
     model::{
         arguments::{locate_argument_error, locate_in_message},
@@ -20,30 +19,39 @@ use crate::codec::{
     reader::Reader,
 };
 
-/// The decoded values, for code that is not generic.
-pub(super) trait Target {
-    /// Replaces a value. Keeps it if this fails.
-    fn read(&mut self, deserializer: &mut ErasedDeserializer<'_, '_>, is_probe: bool) -> Result;
-
-    fn value(&self, is_probe: bool) -> &dyn ErasedSerialize;
+/// The decoded values.
+pub(super) struct Target {
+    read: ReadBoxed,
+    /// The value of the message, and that of the last probe.
+    values: [Option<BoxedValue>; 2],
 }
 
-/// The value of the message, and that of the last probe.
-impl<T: Serialize + DeserializeOwned> Target for [Option<T>; 2] {
+impl Target {
+    pub(super) fn new(read: ReadBoxed) -> Self {
+        Self { read, values: [None, None] }
+    }
+
+    /// Replaces a value. Keeps that of the message if this fails.
     fn read(&mut self, deserializer: &mut ErasedDeserializer<'_, '_>, is_probe: bool) -> Result {
-        self[1] = None;
-        self[usize::from(is_probe)] = Some(T::deserialize(deserializer)?);
+        self.values[1] = None;
+        self.values[usize::from(is_probe)] = Some((self.read)(deserializer)?);
         Ok(())
     }
 
-    fn value(&self, is_probe: bool) -> &dyn ErasedSerialize {
-        self[usize::from(is_probe)].as_ref().expect("a value is used only after a successful read")
+    pub(super) fn value(&self, is_probe: bool) -> &dyn ErasedSerialize {
+        self.values[usize::from(is_probe)].as_deref().expect("a value is used only after a successful read")
+    }
+
+    /// Returns the value of the message.
+    pub(super) fn into_value(self) -> BoxedValue {
+        let [value, _] = self.values;
+        value.expect("a value is used only after a successful read")
     }
 }
 
 /// The arguments of a call, while they are decoded.
 pub(super) struct Passes<'a> {
-    pub(super) target: &'a mut dyn Target,
+    pub(super) target: &'a mut Target,
     /// The tuple of the arguments.
     text: &'a str,
     names: &'a [&'static str],
@@ -68,7 +76,7 @@ impl Pass {
 
 impl<'a> Passes<'a> {
     pub(super) fn new(
-        target: &'a mut dyn Target,
+        target: &'a mut Target,
         text: &'a str,
         names: &'a [&'static str],
         is_missing: &'a dyn Fn(usize) -> bool,

@@ -37,10 +37,8 @@ use self::{
 pub(crate) use super::model::failures::FieldError;
 use super::{
     CodecError,
-    bincode::{
-        self,
-        encoder::{Encoder, Shape, ShapeCheck},
-    },
+    any_value::{AnyValue, BoxedValue, ReadBoxed, decode_boxed, read_boxed},
+    bincode::encoder::{Encoder, Shape, ShapeCheck},
     check::outline::{Outline, Strictness},
     json,
     model::{
@@ -59,37 +57,21 @@ const SUSPECTS_MAX: usize = 8;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Traceable {
     pub(crate) name: fn() -> &'static str,
-    pub(super) deserialize: fn(&mut ErasedDeserializer<'_, '_>) -> SampleResult,
+    pub(super) deserialize: ReadBoxed,
+    pub(super) decode_bincode: fn(&[u8]) -> SampleResult,
 }
 
 impl Traceable {
     pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
         Self {
             name: std::any::type_name::<T>,
-            deserialize: |deserializer| Ok(Box::new(T::deserialize(deserializer)?)),
+            deserialize: read_boxed::<T>,
+            decode_bincode: decode_boxed::<T>,
         }
     }
 }
 
-type SampleResult = Result<Box<dyn Sample>, CodecError>;
-
-/// A value of the traced type.
-pub(super) trait Sample: ErasedSerialize {
-    fn encode(&self, encoder: &mut Encoder<'_>) -> Result<(), CodecError>;
-
-    /// Decodes another value of the same type from bincode.
-    fn decode(&self, bytes: &[u8]) -> SampleResult;
-}
-
-impl<T: Serialize + DeserializeOwned + 'static> Sample for T {
-    fn encode(&self, encoder: &mut Encoder<'_>) -> Result<(), CodecError> {
-        self.serialize(encoder)
-    }
-
-    fn decode(&self, bytes: &[u8]) -> SampleResult {
-        Ok(Box::new(bincode::decode::<T>(bytes)?))
-    }
-}
+type SampleResult = Result<BoxedValue, CodecError>;
 
 /// The structure of a type.
 #[derive(Clone)]
@@ -365,7 +347,7 @@ impl Trace {
     }
 
     /// Returns true if the sample leaves out a field, and does not pass through JSON unchanged.
-    fn has_other_default(&self, sample: &dyn Sample) -> bool {
+    fn has_other_default(&self, sample: &dyn AnyValue) -> bool {
         let (mut message, mut outline) = (BytesMut::new(), Outline::new(Strictness::Types));
         let skipped_fields = json::encode(sample, None, Some(&mut outline), &mut message).unwrap_or_default();
         let mut compare = |deserializer: &mut ErasedDeserializer<'_, '_>| {
@@ -375,7 +357,7 @@ impl Trace {
     }
 
     /// Checks that the type writes what it reads, and that the sample passes through bincode unchanged.
-    fn check_sample(&mut self, sample: &dyn Sample, run: &Run) -> Result<(), CodecError> {
+    fn check_sample(&mut self, sample: &dyn AnyValue, run: &Run) -> Result<(), CodecError> {
         let written = Recorded::record(sample, self.is_human_readable)?;
         self.has_unordered_parts |= written.has_unordered_parts();
 
@@ -398,10 +380,9 @@ impl Trace {
             return Ok(());
         }
         let (mut sent, mut received) = (BytesMut::new(), BytesMut::new());
-        sample.encode(&mut Encoder::new(&mut sent, ShapeCheck::Collect(&mut self.shapes)))?;
-        let decoded = sample.decode(&sent);
-        let result =
-            decoded.and_then(|value| value.encode(&mut Encoder::new(&mut received, ShapeCheck::Off)));
+        sample.put(&mut Encoder::new(&mut sent, ShapeCheck::Collect(&mut self.shapes)))?;
+        let decoded = (self.traced.decode_bincode)(&sent);
+        let result = decoded.and_then(|value| value.put(&mut Encoder::new(&mut received, ShapeCheck::Off)));
         if result.is_err() || sent != received {
             return Err(CodecError::new(
                 "bincode changes a sample value, as with `#[serde(skip)]` on a variant before others",

@@ -210,8 +210,15 @@ fn the_attempts_are_also_limited_without_unwinding() {
     fn decode<T: DeserializeOwned>(depth: usize, variant: &str) -> Result<(), CodecError> {
         let text =
             format!("{}0{}", r#"{"inner":"#.repeat(depth), format!(r#","{variant}":1}}"#).repeat(depth));
-        let discard = |text: &[u8], _: Option<Parameters<'_>>| drop(decode_json::<T>(text, None));
-        backtracking::decode_after_trial(text.as_bytes(), None, decode_json::<T>, discard).map(drop)
+        let discard: fn(&[u8], Option<Parameters<'_>>) = |text, _| drop(decode_json::<T>(text, None));
+        backtracking::decode_after_trial(
+            std::any::type_name::<T>(),
+            text.as_bytes(),
+            None,
+            decode_json::<T>,
+            discard,
+        )
+        .map(drop)
     }
 
     let errors = Vec::from_iter((0..20).map(|_| decode::<Filter>(50, "skip").unwrap_err()));

@@ -12,7 +12,7 @@ use super::{
     access::{AccessRule, AccessRules, AnonymousCalls, MethodPattern},
     handler::{Handler, untyped_handler},
     route::Route,
-    service::Service,
+    service::{Routes, Service},
 };
 use crate::{
     base::{
@@ -21,7 +21,7 @@ use crate::{
         Status,
     },
     call::MethodName,
-    descriptor::{Fact, TypeArguments},
+    descriptor::{Fact, ServiceDescriptor, TypeArguments},
     schema::{Schema, ServiceLayout, route_keys::warn_about_route_keys},
     server::bind_error::DuplicateMethod,
     telemetry::errors::MethodErrors,
@@ -49,8 +49,15 @@ pub(crate) type MethodCallers = BTreeMap<String, Option<Vec<IdentityPattern>>>;
 impl Router {
     /// Adds a typed service. If one of its methods is rejected, none is added.
     pub(crate) fn add_service(&mut self, service: impl Service) -> Result<(), DuplicateMethod> {
-        let descriptor = service.descriptor();
-        let routes: Vec<_> = service.routes().methods.into_iter().map(Route::typed).collect();
+        self.add_routes(service.descriptor(), service.routes())
+    }
+
+    fn add_routes(
+        &mut self,
+        descriptor: &'static ServiceDescriptor,
+        routes: Routes,
+    ) -> Result<(), DuplicateMethod> {
+        let routes: Vec<_> = routes.methods.into_iter().map(Route::typed).collect();
         for (ids, route) in &routes {
             ids.iter().try_for_each(|id| self.check_unique(*id, &route.name))?;
         }

@@ -12,9 +12,9 @@ use super::{
 use crate::{
     base::{Executed, Payload, Reason, ResponseKind, Status},
     call::{Context, Response},
-    codec::{Codecs, measure_decoded},
+    codec::{CodecError, Codecs, DecodedBytes},
     descriptor::{MethodLayout, ServiceDescriptor},
-    method::{Encoded, Method},
+    method::{Encoded, Marshaller, Method},
     server::admission::RunPermit,
 };
 
@@ -107,14 +107,13 @@ where
     Fut: Future<Output = Result<T, E>> + Send + 'static,
 {
     fn handle(&self, request: &mut ReceivedRequest) -> Result<HandlerFuture, Status> {
-        let (method, codecs, context) = (self.method, request.response_codecs, request.context.clone());
-        let arguments = decode_arguments(method, request)?;
-        let create = || (self.run)(Arc::clone(&self.service), context, arguments);
+        let arguments = decode_arguments(self.method.layout, self.method.arguments, request)?;
+
         // `const`, so that only one branch is compiled.
         if const { size_of::<Fut>() <= SMALL_FUTURE_MAX } {
-            Ok(respond_from_small(codecs, method, create))
+            Ok(self.respond_from_small(request, arguments))
         } else {
-            Ok(respond_from_large(codecs, method, create))
+            Ok(self.respond_from_large(request, arguments))
         }
     }
 }
@@ -123,34 +122,25 @@ where
 /// boxed where it is created: each copy of a large future is on the stack, and several of them could overflow it.
 const SMALL_FUTURE_MAX: usize = 4 << 10;
 
-fn respond_from_small<A, T, E, Fut>(
-    codecs: Codecs,
-    method: Method<A, T, E>,
-    create: impl FnOnce() -> Fut,
-) -> HandlerFuture
+impl<S, A, T, E, F, Fut> AsyncHandler<S, A, T, E, F>
 where
     A: 'static,
     T: 'static,
     E: 'static,
+    F: Fn(Arc<S>, Context, A) -> Fut,
     Fut: Future<Output = Result<T, E>> + Send + 'static,
 {
-    let future = create();
-    Box::pin(async move { encode_response(codecs, method, future.await) })
-}
+    fn respond_from_small(&self, request: &ReceivedRequest, arguments: A) -> HandlerFuture {
+        let (method, codecs) = (self.method, request.response_codecs);
+        let future = (self.run)(Arc::clone(&self.service), request.context.clone(), arguments);
+        Box::pin(async move { encode_response(codecs, method, future.await) })
+    }
 
-fn respond_from_large<A, T, E, Fut>(
-    codecs: Codecs,
-    method: Method<A, T, E>,
-    create: impl FnOnce() -> Fut,
-) -> HandlerFuture
-where
-    A: 'static,
-    T: 'static,
-    E: 'static,
-    Fut: Future<Output = Result<T, E>> + Send + 'static,
-{
-    let future = Box::pin(create());
-    Box::pin(async move { encode_response(codecs, method, future.await) })
+    fn respond_from_large(&self, request: &ReceivedRequest, arguments: A) -> HandlerFuture {
+        let (method, codecs) = (self.method, request.response_codecs);
+        let future = Box::pin((self.run)(Arc::clone(&self.service), request.context.clone(), arguments));
+        Box::pin(async move { encode_response(codecs, method, future.await) })
+    }
 }
 
 /// The maximum number of blocking methods that run at once in a process. Tokio's pool has 512 threads by default and also resolves
@@ -175,7 +165,7 @@ where
 {
     fn handle(&self, request: &mut ReceivedRequest) -> Result<HandlerFuture, Status> {
         let (method, codecs, context) = (self.method, request.response_codecs, request.context.clone());
-        let arguments = decode_arguments(method, request)?;
+        let arguments = decode_arguments(method.layout, method.arguments, request)?;
         let (service, run) = (Arc::clone(&self.service), Arc::clone(&self.run));
         // The thread continues if the call is cancelled, so it has to hold the permits.
         let permits = std::mem::take(&mut request.permits);
@@ -217,13 +207,19 @@ where
     }
 }
 
-fn decode_arguments<A, T, E>(method: Method<A, T, E>, request: &mut ReceivedRequest) -> Result<A, Status> {
-    let (arguments, bytes) = measure_decoded(|| {
-        method.arguments.decode_message(method.layout, &request.payload, request.items.take())
-    });
-    let arguments = arguments.map_err(|error| undecodable_arguments(method.layout, request, &error))?;
-    request.permits.memory.grow_decoded(bytes.saturating_sub(request.payload.len()))?;
-    Ok(arguments)
+fn decode_arguments<A>(
+    method: &'static MethodLayout,
+    marshaller: Marshaller<A, MethodLayout>,
+    request: &mut ReceivedRequest,
+) -> Result<A, Status> {
+    let decoded = DecodedBytes::start();
+    match (marshaller.decode)(method, &request.payload, request.items.take()) {
+        Ok(arguments) => {
+            request.permits.memory.grow_decoded(decoded.count().saturating_sub(request.payload.len()))?;
+            Ok(arguments)
+        }
+        Err(error) => Err(undecodable_arguments(method, request, &error)),
+    }
 }
 
 /// Encodes the result of a method. An `AppError` is marked as such, so that clients which call the method without its types can
@@ -233,28 +229,43 @@ fn encode_response<A, T, E>(
     method: Method<A, T, E>,
     result: Result<T, E>,
 ) -> Result<Response, Status> {
-    if result.is_err() {
-        mark_error_of_relay(method.layout.descriptor);
+    let layout = method.layout;
+    match result {
+        Ok(value) => create_response(layout, ResponseKind::Ok, (method.ok.encode)(&layout.ok, codecs, value)),
+        Err(error) => {
+            let kind =
+                if method.err_is_app_error { ResponseKind::AppError } else { ResponseKind::TypedError };
+            encode_error(layout, kind, codecs, method.err, error)
+        }
     }
+}
+
+/// The methods with one error type share this code.
+fn encode_error<E>(
+    method: &'static MethodLayout,
+    kind: ResponseKind,
+    codecs: Codecs,
+    marshaller: Marshaller<E>,
+    error: E,
+) -> Result<Response, Status> {
+    mark_error_of_relay(method.descriptor);
 
     // A connection sends attachments only with a value.
-    let codecs = Codecs { attachments: codecs.attachments && result.is_ok(), ..codecs };
+    let codecs = Codecs { attachments: false, ..codecs };
+    create_response(method, kind, (marshaller.encode)(&method.err, codecs, error))
+}
 
-    let (kind, encoded) = match result {
-        Ok(value) => (ResponseKind::Ok, method.ok.encode_message(&method.layout.ok, codecs, value)),
-        Err(error) if method.err_is_app_error => {
-            (ResponseKind::AppError, method.err.encode_message(&method.layout.err, codecs, error))
-        }
-        Err(error) => {
-            (ResponseKind::TypedError, method.err.encode_message(&method.layout.err, codecs, error))
-        }
-    };
+fn create_response(
+    method: &'static MethodLayout,
+    kind: ResponseKind,
+    encoded: Result<Encoded, CodecError>,
+) -> Result<Response, Status> {
     let Encoded { mut payload, attachments, mut items } = encoded.map_err(|error| {
         let message = format!("cannot encode the response: {error}");
         Status::new(Reason::Unencodable, Executed::Yes, message)
     })?;
 
-    if let Some(position) = items.as_mut().and_then(|items| start_position(method.layout.descriptor, items)) {
+    if let Some(position) = items.as_mut().and_then(|items| start_position(method.descriptor, items)) {
         payload = position;
     }
     if !attachments.is_empty() {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::codec::tests::{Aliases, Tagged};
 
-fn read<T: Serialize + DeserializeOwned>(sent: &Value) -> std::result::Result<Value, String> {
+fn read<T: Serialize + DeserializeOwned + 'static>(sent: &Value) -> std::result::Result<Value, String> {
     let decoded = decode::<T>(&Codec::Named.encode(sent).unwrap(), None);
     decoded.map(|value| json!(value)).map_err(|error| error.to_string())
 }
@@ -59,7 +59,7 @@ fn an_item_that_reads_an_alias_does_not_hide_one_that_drops_it() {
 
 /// Adds the field `note` to the object at `pointer`. Checks the value alone, in a buffer, and in a list.
 #[track_caller]
-fn assert_ignores_note<T: Serialize + DeserializeOwned>(known: &Value, pointer: &str) {
+fn assert_ignores_note<T: Serialize + DeserializeOwned + 'static>(known: &Value, pointer: &str) {
     let mut sent = known.clone();
     sent.pointer_mut(pointer).unwrap()["note"] = json!("a");
 
@@ -96,7 +96,7 @@ fn a_new_field_is_ignored_if_the_flattened_none_is_in_another_object() {
 
 #[test]
 fn a_new_variant_is_refused_at_each_position() {
-    fn check<D: Serialize + DeserializeOwned>(known: &Value) {
+    fn check<D: Serialize + DeserializeOwned + 'static>(known: &Value) {
         let new = json!({"coupon": 5});
         let list =
             Value::from_iter((0..50).map(|index| [&json!({}), known, &new][index % 2 + index / 49].clone()));

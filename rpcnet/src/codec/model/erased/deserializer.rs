@@ -179,13 +179,19 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
         Container { depth: self.depth, has_own_memory, deserializer: self }
     }
 
-    /// Visits the name of a field or variant, or else its index.
+    #[inline]
+    fn read_identifier(&mut self) -> Result<Identifier<'de>> {
+        match self.try_read_str(0) {
+            Some(name) => Ok(Identifier::Name(self.check_string(name)?)),
+            None => self.read_identifier_token(),
+        }
+    }
+
     #[cold]
-    #[inline(never)]
-    fn visit_identifier<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+    fn read_identifier_token(&mut self) -> Result<Identifier<'de>> {
         match self.read(&Hint::Identifier, 0)? {
-            Token::String(name) => visitor.visit_borrowed_str(self.check_string(name)?),
-            Token::Unsigned(index) if self.source.has_indices() => visitor.visit_u64(index as u64),
+            Token::String(name) => Ok(Identifier::Name(self.check_string(name)?)),
+            Token::Unsigned(index) if self.source.has_indices() => Ok(Identifier::Index(index as u64)),
             token => Err(token.unexpected(&"the name of a field or variant")),
         }
     }
@@ -227,6 +233,23 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
             Token::Map => visitor.visit_map(&mut container),
         };
         container.finish(result)
+    }
+}
+
+/// Selects a field or variant.
+#[derive(Clone, Copy)]
+enum Identifier<'de> {
+    Name(&'de str),
+    Index(u64),
+}
+
+/// The only part of reading an identifier that is compiled for each struct and enum.
+#[inline]
+fn visit_identifier<'de, V: Visitor<'de>>(read: Result<Identifier<'de>>, visitor: V) -> Result<V::Value> {
+    match read {
+        Ok(Identifier::Name(name)) => visitor.visit_borrowed_str(name),
+        Ok(Identifier::Index(index)) => visitor.visit_u64(index),
+        Err(error) => Err(error),
     }
 }
 
@@ -336,10 +359,7 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
 
     #[inline]
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.try_read_str(0) {
-            Some(name) => visitor.visit_borrowed_str(self.check_string(name)?),
-            None => self.visit_identifier(visitor),
-        }
+        visit_identifier(self.read_identifier(), visitor)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

@@ -7,7 +7,7 @@ use serde::ser::{self, Serialize, Serializer};
 use super::Scalar;
 use crate::codec::{
     CodecError, NESTING_DEPTH_MAX,
-    model::bulk::{CollectedNumbers, Numbers},
+    model::bulk::{CollectedNumbers, Numbers, may_be_numbers},
 };
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
@@ -136,7 +136,11 @@ pub(crate) trait ErasedSerialize {
 
 impl<T: Serialize> ErasedSerialize for T {
     fn serialize_erased(&self, serializer: &mut ErasedSerializer<'_>) -> Result {
-        Borrowed(self).serialize_erased(serializer)
+        if const { may_be_numbers::<T>() } {
+            Borrowed(self).serialize_erased(serializer)
+        } else {
+            self.serialize(serializer)
+        }
     }
 
     fn value_type(&self) -> TypeId {

@@ -25,18 +25,18 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Counted<T> {
     }
 }
 
-fn read<T: Serialize + DeserializeOwned>(json: impl ToString) -> std::result::Result<T, String> {
+fn read<T: Serialize + DeserializeOwned + 'static>(json: impl ToString) -> std::result::Result<T, String> {
     PASSES.set(0);
     let message = [PREFIX, b"[", json.to_string().as_bytes(), b"]"].concat();
     decode::<(Counted<T>,)>(&message, ROOT).map(|(value,)| value.0).map_err(|error| error.to_string())
 }
 
-fn echo<T: Serialize + DeserializeOwned>(json: impl ToString) -> Value {
+fn echo<T: Serialize + DeserializeOwned + 'static>(json: impl ToString) -> Value {
     serde_json::to_value(read::<T>(json).unwrap()).unwrap()
 }
 
 #[track_caller]
-fn assert_refused<T: Serialize + DeserializeOwned + Debug>(json: impl ToString, expected: &str) {
+fn assert_refused<T: Serialize + DeserializeOwned + Debug + 'static>(json: impl ToString, expected: &str) {
     let error = read::<T>(json).unwrap_err();
     assert!(error.contains(expected), "{error}");
 }
@@ -450,7 +450,7 @@ fn put(value: impl std::fmt::Display) -> String {
     format!(r#"{{"type":"Put","value":{value}}}"#)
 }
 
-fn read_tagged<T: Serialize + DeserializeOwned>(json: impl std::fmt::Display) -> T {
+fn read_tagged<T: Serialize + DeserializeOwned + 'static>(json: impl std::fmt::Display) -> T {
     let Tagged::Put { value, .. } = read(put(json)).unwrap();
     value
 }
@@ -640,7 +640,7 @@ fn a_flattened_option_gets_its_conversions_or_is_refused() {
         limit: u8,
     }
 
-    fn check<R: Serialize + DeserializeOwned + Debug>() {
+    fn check<R: Serialize + DeserializeOwned + 'static + Debug>() {
         let text = LARGE.to_string();
         let query =
             |after: Value, limit: Value| json!({"key": text, "after": after, "label": text, "limit": limit});
@@ -659,7 +659,9 @@ fn a_flattened_option_gets_its_conversions_or_is_refused() {
 }
 
 /// Reads a value behind a long string and a list. Also returns the number of passes over the whole list.
-fn read_large<T: Serialize + DeserializeOwned>(value: &Value) -> std::result::Result<(T, usize), String> {
+fn read_large<T: Serialize + DeserializeOwned + 'static>(
+    value: &Value,
+) -> std::result::Result<(T, usize), String> {
     let (_, _, value) =
         read::<(String, Vec<Counted<u8>>, T)>(json!(["a".repeat(1 << 20), vec![0; 100], value]))?;
     Ok((value, PASSES.get() / 100))

@@ -2,7 +2,7 @@
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 
-use super::{Container, ErasedDeserializer, Names, Result};
+use super::{Container, ErasedDeserializer, Identifier, Names, Result, visit_identifier};
 use crate::codec::CodecError;
 
 /// An open struct.
@@ -15,20 +15,31 @@ struct Key<'k, 's, 'de> {
     name: Option<&'de str>,
 }
 
+impl<'s, 'de> Fields<'_, 's, 'de> {
+    /// Moves to the next key, whose value takes `size` bytes of memory. Returns `None` at the end.
+    #[inline]
+    fn advance(&mut self, size: usize) -> Result<Option<Key<'_, 's, 'de>>> {
+        let container = &mut self.0;
+        let name =
+            container.is_behind_element().then(|| container.deserializer.source.try_next_name()).flatten();
+        if name.is_none() && !container.advance(size)? {
+            return Ok(None);
+        }
+
+        container.deserializer.outer_size = size;
+        Ok(Some(Key { deserializer: container.deserializer, name }))
+    }
+}
+
 impl<'de> MapAccess<'de> for Fields<'_, '_, 'de> {
     type Error = CodecError;
 
     #[inline]
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let container = &mut self.0;
-        let name =
-            container.is_behind_element().then(|| container.deserializer.source.try_next_name()).flatten();
-        if name.is_none() && !container.advance(size_of::<S::Value>())? {
-            return Ok(None);
+        match self.advance(const { size_of::<S::Value>() })? {
+            Some(key) => seed.deserialize(key).map(Some),
+            None => Ok(None),
         }
-
-        container.deserializer.outer_size = size_of::<S::Value>();
-        seed.deserialize(Key { deserializer: container.deserializer, name }).map(Some)
     }
 
     #[inline]
@@ -38,6 +49,14 @@ impl<'de> MapAccess<'de> for Fields<'_, '_, 'de> {
 }
 
 impl<'k, 's, 'de> Key<'k, 's, 'de> {
+    #[inline]
+    fn read_identifier(self) -> Result<Identifier<'de>> {
+        let Some(name) = self.name else { return self.deserializer.read_identifier() };
+
+        self.deserializer.buffer_depth = None;
+        Ok(Identifier::Name(self.deserializer.check_string(name)?))
+    }
+
     /// Returns the deserializer, with its source in front of the key.
     fn unread(self) -> &'k mut ErasedDeserializer<'s, 'de> {
         if self.name.is_some() {
@@ -62,10 +81,7 @@ impl<'de> Deserializer<'de> for Key<'_, '_, 'de> {
 
     #[inline]
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let Some(name) = self.name else { return self.deserializer.deserialize_identifier(visitor) };
-
-        self.deserializer.buffer_depth = None;
-        visitor.visit_borrowed_str(self.deserializer.check_string(name)?)
+        visit_identifier(self.read_identifier(), visitor)
     }
 
     read_again! {
