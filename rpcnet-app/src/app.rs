@@ -288,7 +288,15 @@ impl App {
     /// Returns an error before it serves if the worker has neither a service nor a component, or if a service, an access rule or its slots
     /// are invalid.
     /// Returns an error after the shutdown if a [job](Self::job) or a [server](Self::serve) has failed.
-    pub async fn run(mut self) -> Result<DrainReport, StartError> {
+    pub async fn run(self) -> Result<DrainReport, StartError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(app: App) -> BoxFuture<'static, Result<DrainReport, StartError>> {
+            Box::pin(app.run_until_signal())
+        }
+        boxed(self).await
+    }
+
+    async fn run_until_signal(mut self) -> Result<DrainReport, StartError> {
         let signals = self.signals.take().map_or_else(|| Signals::install(self.node()), Ok);
         let first_signal = self.signals.insert(signals.map_err(StartError::Signal)?).subscribe();
 

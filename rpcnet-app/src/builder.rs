@@ -11,7 +11,7 @@ use rpcnet::{
     Address, Server, ServerBuilder,
     layer::{BearerLayer, TokenError},
     schema::Schema,
-    transport::Transport,
+    transport::{BoxFuture, Transport},
     workspace::{open_files, text::trim},
 };
 use rpcnet_cluster::{
@@ -295,7 +295,15 @@ impl AppBuilder {
     /// # Errors
     ///
     /// Returns an error if a port or the store cannot be opened, or if clients would reject the certificate.
-    pub async fn bind(mut self) -> Result<App, StartError> {
+    pub async fn bind(self) -> Result<App, StartError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<App, StartError>> {
+            Box::pin(builder.start_worker())
+        }
+        boxed(self).await
+    }
+
+    async fn start_worker(mut self) -> Result<App, StartError> {
         if self.has_quorum_gate && self.source.is_some() {
             return Err(StartError::QuorumWithoutGossip);
         }
@@ -371,6 +379,14 @@ impl AppBuilder {
     /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
     /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
     pub async fn connect(self) -> Result<ResilientClient, StartError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<ResilientClient, StartError>> {
+            Box::pin(builder.find_workers())
+        }
+        boxed(self).await
+    }
+
+    async fn find_workers(self) -> Result<ResilientClient, StartError> {
         if self.source.is_some() {
             return self.connect_lazy();
         }
@@ -431,7 +447,15 @@ impl AppBuilder {
     /// # Errors
     ///
     /// Returns an error if a port cannot be opened.
-    pub async fn join(mut self) -> Result<App, StartError> {
+    pub async fn join(self) -> Result<App, StartError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<App, StartError>> {
+            Box::pin(builder.start_member())
+        }
+        boxed(self).await
+    }
+
+    async fn start_member(mut self) -> Result<App, StartError> {
         self.prepare_process();
         self.environment.warn_about_unused_limits();
         let http = self.bind_http().await?;

@@ -6,7 +6,7 @@ use axum::http::HeaderValue;
 use rpcnet::{
     Address,
     schema::Schema,
-    transport::{Tcp, Transport, tls::Tls},
+    transport::{BoxFuture, Tcp, Transport, tls::Tls},
     workspace::BearerTokens,
 };
 
@@ -284,7 +284,17 @@ impl HttpServerBuilder {
     ///
     /// Returns an error if the address is not available or needs encryption, or if the certificates cannot be loaded.
     pub async fn bind(self, address: impl Into<Address>) -> Result<HttpServer, HttpError> {
-        let address = address.into();
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(
+            builder: HttpServerBuilder,
+            address: Address,
+        ) -> BoxFuture<'static, Result<HttpServer, HttpError>> {
+            Box::pin(builder.listen(address))
+        }
+        boxed(self, address.into()).await
+    }
+
+    async fn listen(self, address: Address) -> Result<HttpServer, HttpError> {
         let tls = self.tls.as_ref().map(Tls::for_https).transpose()?;
 
         let listener = match &tls {

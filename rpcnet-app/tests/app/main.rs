@@ -11,6 +11,7 @@ mod deployments;
 mod durable;
 mod environment;
 mod errors;
+mod futures;
 mod generic_services;
 mod gossip_keys;
 mod keys;

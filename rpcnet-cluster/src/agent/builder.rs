@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rpcnet::transport::{
-    Address, Transport,
+    Address, BoxFuture, Transport,
     memory::{MemoryHost, MemoryNetwork},
 };
 use rpcnet::workspace::text::{split_list, warn_if_padded};
@@ -351,6 +351,16 @@ impl ClusterMembershipBuilder {
     ///
     /// Panics if it is called outside of a tokio runtime.
     pub async fn join(self) -> Result<ClusterMembership, JoinError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(
+            builder: ClusterMembershipBuilder,
+        ) -> BoxFuture<'static, Result<ClusterMembership, JoinError>> {
+            Box::pin(builder.start_node())
+        }
+        boxed(self).await
+    }
+
+    async fn start_node(self) -> Result<ClusterMembership, JoinError> {
         metrics::describe();
         if self.keyring.as_ref().is_some_and(Keyring::is_placeholder) {
             return Err(JoinError::NoGossipKey);

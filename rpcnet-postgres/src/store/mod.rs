@@ -28,6 +28,7 @@ use rpcnet::{
         Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
         RequestOutcome, StoreError, StoreFuture, StoredResponse,
     },
+    transport::BoxFuture,
     workspace::{
         Demand, DurableStore, EndedRequest, LastingFault, NextRun, OpenRequest, OpenSummary, RequestQuery,
         RequestRow, StoreUrl,
@@ -222,18 +223,23 @@ impl PostgresStore {
         Ok(())
     }
 
-    async fn open(
+    /// Boxed, so that the future of the caller stays small, and its crate does not compile this one again.
+    fn open(
         target: Target,
         namespace: Option<&str>,
         settings: PostgresSettings,
-    ) -> Result<Self, StoreError> {
-        settings.validate().map_err(open_error)?;
-        let schema = schema_name(namespace).map_err(open_error)?;
+    ) -> BoxFuture<'_, Result<Self, StoreError>> {
+        Box::pin(async move {
+            settings.validate().map_err(open_error)?;
+            let schema = schema_name(namespace).map_err(open_error)?;
 
-        // Boxed, so that the future of the caller stays small.
-        let records = Arc::new(Box::pin(Records::open(target, schema, settings)).await.map_err(open_error)?);
-        tokio::spawn(clean_up_periodically(Arc::downgrade(&records), records.database.connections.clone()));
-        Ok(Self { records })
+            let records = Arc::new(Records::open(target, schema, settings).await.map_err(open_error)?);
+            tokio::spawn(clean_up_periodically(
+                Arc::downgrade(&records),
+                records.database.connections.clone(),
+            ));
+            Ok(Self { records })
+        })
     }
 }
 

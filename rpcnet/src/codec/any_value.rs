@@ -32,9 +32,7 @@ pub(crate) type BoxedValue = Box<dyn AnyValue>;
 /// An instance of [`read_boxed`].
 pub(crate) type ReadBoxed = fn(&mut ErasedDeserializer<'_, '_>) -> Result<BoxedValue>;
 
-// These functions use `match`, because each `map` or `?` would be a further function per type.
-
-/// Reads a value in an encoding with names.
+/// Reads a value in an encoding with names. A `map` in place of the `match` would be two more functions per type.
 pub(super) fn read_boxed<T: Serialize + DeserializeOwned + 'static>(
     deserializer: &mut ErasedDeserializer<'_, '_>,
 ) -> Result<BoxedValue> {
@@ -44,7 +42,7 @@ pub(super) fn read_boxed<T: Serialize + DeserializeOwned + 'static>(
     }
 }
 
-/// Decodes a message in bincode.
+/// Like [`read_boxed`], for a message in bincode.
 pub(super) fn decode_boxed<T: Serialize + DeserializeOwned + 'static>(message: &[u8]) -> Result<BoxedValue> {
     match bincode::decode::<T>(message) {
         Ok(value) => Ok(Box::new(value)),
@@ -52,7 +50,7 @@ pub(super) fn decode_boxed<T: Serialize + DeserializeOwned + 'static>(message: &
     }
 }
 
-/// Returns the value that one of these functions has read for the same `T`.
+/// Returns the value that [`read_boxed`] or [`decode_boxed`] has returned for the same `T`.
 #[inline(never)]
 pub(super) fn unbox<T: 'static>(decoded: Result<BoxedValue>) -> Result<T> {
     let value: Box<dyn Any> = decoded?;

@@ -89,7 +89,7 @@ impl<T, L> Clone for Marshaller<T, L> {
 
 impl<T, L> Copy for Marshaller<T, L> {}
 
-// A pointer to a closure would need a second function per type.
+// Almost each method has these four functions. As closures, each would need a second function per type for its pointer.
 
 fn encode_value<T: WireValue>(layout: &'static Layout, codecs: Codecs, value: T) -> Result<Encoded> {
     encode_message(layout, codecs, &value)

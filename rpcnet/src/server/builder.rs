@@ -25,7 +25,8 @@ use crate::{
     base::{AppError, Metadata},
     idempotency::{CacheLimits, store::RecordStore},
     transport::{
-        Address, Identity, IdentityPattern, InvalidIdentityPattern, Transport, system::SystemTransport,
+        Address, BoxFuture, Identity, IdentityPattern, InvalidIdentityPattern, Transport,
+        system::SystemTransport,
     },
     wire::Limits,
 };
@@ -474,7 +475,14 @@ impl ServerBuilder {
     /// Returns an error if the server cannot listen on the address, if two methods have the same id, if an access rule
     /// ([`allow`](Self::allow)) is invalid, or if the store cannot keep the requests of a durable method.
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, BindError> {
-        let address = address.into();
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(builder: ServerBuilder, address: Address) -> BoxFuture<'static, Result<Server, BindError>> {
+            Box::pin(builder.listen(address))
+        }
+        boxed(self, address.into()).await
+    }
+
+    async fn listen(self, address: Address) -> Result<Server, BindError> {
         let (mut router, mut settings, transport) = self.finish()?;
         prepare_store(&router, settings.store.as_ref()).await?;
 

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     base::AppError,
     idempotency::KeyedCallMonitor,
-    transport::{Address, Identity, InvalidIdentityPattern, Listener},
+    transport::{Address, BoxFuture, Identity, InvalidIdentityPattern, Listener},
 };
 
 /// A server that is bound to an address. It accepts connections when [`serve`](Self::serve) is called.
@@ -225,7 +225,11 @@ impl Server {
     ///
     /// Dropping the future stops the server at once: it closes all connections and aborts the running calls.
     pub async fn serve(self) {
-        self.serve_with_shutdown(std::future::pending()).await;
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(server: Server) -> BoxFuture<'static, ()> {
+            Box::pin(server.serve_with_shutdown(std::future::pending()))
+        }
+        boxed(self).await;
     }
 
     /// Serves until `shutdown` completes or its [`handle`](Self::handle) shuts it down. Then finishes the running calls.

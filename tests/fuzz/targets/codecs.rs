@@ -63,7 +63,7 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
 }
 
 /// For types with buffers, whose values serde can change on the way back.
-fn check_buffers<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
+fn check_buffers<T: Serialize + DeserializeOwned + 'static>(codec: Codec, bytes: &[u8]) {
     let _ = check_cost(bytes.len(), true, || match codec {
         Codec::Bincode => codec.decode::<T>(bytes),
         _ => rpcnet::fuzzing::decode_with_names(bytes),

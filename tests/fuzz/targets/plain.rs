@@ -21,7 +21,7 @@ fn to_plain(value: &impl Serialize) -> Option<String> {
     Some(Output::Plain.convert(text).ok()?.into_owned())
 }
 
-fn check<T: Serialize + DeserializeOwned>(json: &[u8]) {
+fn check<T: Serialize + DeserializeOwned + 'static>(json: &[u8]) {
     let Ok(value) = check_cost(json.len(), true, || decode_plain::<T>(json)) else { return };
 
     // A `Value` parses the string under this key as JSON, and so can become deeper than its request.

@@ -13,12 +13,15 @@ use crate::{failure::Failure, framework::Framework, samples::Samples};
 pub(crate) fn cargo_command<'a>(samples: &Samples, args: impl IntoIterator<Item = &'a str>) -> Command {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
+    remove_variables(
+        &mut command,
+        &["CARGO_INCREMENTAL", "CARGO_BUILD_INCREMENTAL", "CARGO_PROFILE_", "RUSTFLAGS"],
+    );
+
     command
         .args(args)
         .current_dir(samples.folder())
         .env("CARGO_TERM_COLOR", "never")
-        .env_remove("CARGO_INCREMENTAL")
-        .env_remove("CARGO_PROFILE_DEV_DEBUG")
         // A compiler cache would falsify the measurement.
         .env("RUSTC_WRAPPER", "");
     command
@@ -30,6 +33,15 @@ pub(crate) fn crate_command(samples: &Samples, framework: Framework, words: &str
     command.args(["--frozen", "--package", &framework.package()]);
     command.env("CARGO_TARGET_DIR", samples.target_dir(framework));
     command
+}
+
+/// Keeps a command from inheriting the variables that start with one of these prefixes.
+pub(crate) fn remove_variables(command: &mut Command, prefixes: &[&str]) {
+    for (name, _) in env::vars_os() {
+        if prefixes.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
 }
 
 /// Runs a command to its end. `what` completes the error message "could not …".

@@ -22,5 +22,7 @@ pub(crate) fn of_children() -> Result<Duration, Failure> {
 /// Returns an error, because only Unix reports the time of a whole tree of processes.
 #[cfg(not(unix))]
 pub(crate) fn of_children() -> Result<Duration, Failure> {
-    Err(Failure::new("could not read the processor time of the compiler; run this benchmark on Linux or macOS"))
+    Err(Failure::new(
+        "could not read the processor time of the compiler; run this benchmark on Linux or macOS",
+    ))
 }

@@ -7,7 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{args::Settings, cargo::shell_command, failure::Failure, framework::Framework, samples::Samples};
+use crate::{
+    args::Settings,
+    cargo::{remove_variables, shell_command},
+    failure::Failure,
+    framework::Framework,
+    samples::Samples,
+};
 
 /// The calls take milliseconds, so a program that runs this long hangs.
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,6 +26,9 @@ pub(crate) fn check_output(
 ) -> Result<(), Failure> {
     let mut command = Command::new(samples.program_path(framework, "debug"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).env("RUST_LOG", "warn");
+    // The sample must not join a cluster of the developer.
+    remove_variables(&mut command, &["RPCNET_"]);
+
     let command_line = shell_command(&command);
     let failure = |reason: &str| {
         Failure::new(format!("the program of {framework} {reason}")).with_command(command_line.clone())

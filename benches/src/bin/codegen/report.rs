@@ -72,7 +72,16 @@ impl Report {
     }
 
     fn write_sizes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let columns = ["written", "expanded", "generated", "over baseline", "IR lines", "×", "debug, MB", "release, KiB"];
+        let columns = [
+            "written",
+            "expanded",
+            "generated",
+            "over baseline",
+            "IR lines",
+            "×",
+            "debug, MB",
+            "release, KiB",
+        ];
         write!(f, "\n{:<23}", "code, in lines")?;
         columns.iter().try_for_each(|column| write!(f, "{column:>14}"))?;
         writeln!(f)?;

@@ -32,7 +32,8 @@ impl Samples {
         let samples = Self { folder, methods: methods.to_vec() };
 
         let profile = if settings.quick { include_str!("templates/quick_profile.toml") } else { "" };
-        samples.write_file("Cargo.toml", &format!("{profile}\n{}", include_str!("templates/workspace.toml")))?;
+        samples
+            .write_file("Cargo.toml", &format!("{profile}\n{}", include_str!("templates/workspace.toml")))?;
         // Hides the rustfmt settings of parent folders.
         samples.write_file("rustfmt.toml", "")?;
         for framework in Framework::ALL {

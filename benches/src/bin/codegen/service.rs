@@ -29,7 +29,7 @@ impl Method {
         shapes.enumerate().map(|(number, shape)| Self { number, shape }).collect()
     }
 
-    /// Deals the methods out to the services. With fewer methods than services, each has its own.
+    /// Distributes the methods over the services. With fewer methods than services, each has its own.
     pub(crate) fn by_service(methods: &[Self]) -> Vec<Vec<Self>> {
         let of_service = |first: usize| methods.iter().skip(first).step_by(SERVICES).copied().collect();
         (0..SERVICES.min(methods.len())).map(of_service).collect()

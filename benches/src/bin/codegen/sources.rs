@@ -59,7 +59,10 @@ fn program_files(
 
         modules += &format!("mod {module};\n");
         servers += &templates.server.replace("{module}", &module);
-        calls += &format!("answered += {module}::calls({}).await;\n", templates.channel.replace("{module}", &module));
+        calls += &format!(
+            "answered += {module}::calls({}).await;\n",
+            templates.channel.replace("{module}", &module)
+        );
     }
 
     let main = fill_template(templates.main, &[("modules", modules), ("servers", servers), ("calls", calls)]);
@@ -106,7 +109,11 @@ mod tests {
             let (_, original) = files.iter().find(|(other, _)| *other == path).unwrap();
 
             for earlier in [original, &edited_file(framework, &methods, 2).1] {
-                assert_eq!(first.lines().zip(earlier.lines()).filter(|(a, b)| a != b).count(), 1, "{framework}");
+                assert_eq!(
+                    first.lines().zip(earlier.lines()).filter(|(a, b)| a != b).count(),
+                    1,
+                    "{framework}"
+                );
             }
         }
     }

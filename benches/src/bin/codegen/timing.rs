@@ -37,7 +37,7 @@ impl BuildStage {
     /// Returns the label in the report.
     pub(crate) const fn label(self) -> &'static str {
         match self {
-            Self::Cold => "with dependencies",
+            Self::Cold => "all crates, one run",
             Self::Check => "cargo check",
             Self::Build => "cargo build",
             Self::Rebuild => "a handler changed",

@@ -51,7 +51,7 @@ pub(in crate::codec) fn decode_boxed(
     parameters: Option<Parameters<'_>>,
 ) -> Result<BoxedValue> {
     let mut value = None;
-    let store: ReadValue<'_> = &mut |deserializer| read(deserializer).map(|read| value = Some(read));
+    let store: ReadValue<'_> = &mut |deserializer| read(deserializer).map(|decoded| value = Some(decoded));
     let (result, failures) = Failures::observe(|| match Codec::of_message(message) {
         Codec::Named => named::decode_with(message, parameters, store),
         _ => json::decode_with(message, parameters, store),

@@ -20,7 +20,8 @@ pub(super) fn tonic(methods: &[Method]) -> Vec<SourceFile> {
 
     let services = Method::by_service(methods).into_iter();
     let services = services.map(|methods| format!("&[\n{}\n],", join_methods(&methods, build_entry)));
-    let build = fill_template(include_str!("../templates/tonic_build.rs"), &[("services", services.collect())]);
+    let build =
+        fill_template(include_str!("../templates/tonic_build.rs"), &[("services", services.collect())]);
 
     files.extend([("src/types.rs".to_owned(), types(methods)), ("build.rs".to_owned(), build)]);
     files
@@ -70,7 +71,9 @@ fn request_literal(method: Method) -> String {
     let (number, order) = (method.number, method.order_literal());
     match method.shape {
         Shape::Order => order,
-        Shape::Mixed => format!("Mixed{number} {{ name: String::from(\"name\"), order: Some({order}), urgent: true }}"),
+        Shape::Mixed => {
+            format!("Mixed{number} {{ name: String::from(\"name\"), order: Some({order}), urgent: true }}")
+        }
     }
 }
 

@@ -40,6 +40,7 @@ use crate::idempotency::{
     interface::{Claim, ClaimResult, JournalStore, RecordState, RecordStore, StoreFuture},
     values::{HashSecret, KeyedCallStats, RecordId, RequestOutcome, StoreError, unknown_version_cause},
 };
+use crate::transport::BoxFuture;
 
 /// Stores the records of keyed calls in Redis, where several servers share them.
 ///
@@ -124,7 +125,15 @@ impl RedisStore {
     ///
     /// Returns [`StoreError::Open`] if the URL is invalid, if the connection or the login fails, if Redis is configured to evict
     /// keys without a TTL, or if the keys have a newer format version. The error contains no password.
-    pub async fn connect(url: &str, mut settings: RedisSettings) -> Result<Self, StoreError> {
+    pub async fn connect(url: &str, settings: RedisSettings) -> Result<Self, StoreError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(url: &str, settings: RedisSettings) -> BoxFuture<'_, Result<RedisStore, StoreError>> {
+            Box::pin(RedisStore::open(url, settings))
+        }
+        boxed(url, settings).await
+    }
+
+    async fn open(url: &str, mut settings: RedisSettings) -> Result<Self, StoreError> {
         let invalid = |cause| StoreError::Open { what: "in Redis".to_owned(), cause };
 
         let mut url = StoreUrl::new(url);

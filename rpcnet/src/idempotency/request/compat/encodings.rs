@@ -72,7 +72,7 @@ impl LegacyCodec {
 
 /// Decodes a message and passes its value to a function. Returns `None` after an error, or a panic in the code of the type.
 fn with_value(layout: &Layout, message: &[u8], use_value: UseValue<'_>) -> Option<()> {
-    catch_unwind(AssertUnwindSafe(|| (layout.message_type.with_value)(layout, message, use_value))).ok()?.ok()
+    catch_unwind(AssertUnwindSafe(|| layout.with_value(message, use_value))).ok()?.ok()
 }
 
 #[cfg(test)]
