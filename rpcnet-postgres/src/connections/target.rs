@@ -1,44 +1,85 @@
 //! Finds the server that accepts writes, and connects to it.
 
 use std::{
+    io,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
 use rpcnet::workspace::StoreUrl;
-use sqlx::{ConnectOptions, Executor, PgConnection, PgPool, Row, postgres::PgConnectOptions};
+use sqlx::{
+    ConnectOptions, Executor, PgConnection, PgPool, Row,
+    postgres::{PgConnectOptions, PgPoolOptions},
+};
 
 use crate::error::{DatabaseError, READ_ONLY, within};
 
 /// The source of the options of new connections.
 pub(crate) enum Target {
-    /// The hosts of a URL, at least one, and the index of the one that was the primary last.
-    Hosts(Vec<PgConnectOptions>, AtomicUsize),
+    Hosts(Hosts),
     /// The pool of the application, whose password can rotate.
     Pool(PgPool),
+}
+
+/// The hosts of a URL.
+pub(crate) struct Hosts {
+    /// At least one.
+    options: Vec<PgConnectOptions>,
+    /// The index of the one that was the primary last.
+    last_primary: AtomicUsize,
+    /// The pool of the handlers, which follows the primary.
+    pool: Option<PgPool>,
 }
 
 impl Target {
     /// Reads the parameters that remain in a URL.
     pub(crate) fn from_url(url: StoreUrl<'_>) -> Result<Self, DatabaseError> {
-        Ok(Self::Hosts(super::url::parse(url)?, AtomicUsize::new(0)))
+        let options = super::url::parse(url)?;
+        Ok(Self::Hosts(Hosts { options, last_primary: AtomicUsize::new(0), pool: None }))
+    }
+
+    /// Returns the pool of the application, or else creates one that connects at its first use.
+    pub(crate) fn handler_pool(&mut self, connections_max: u32, timeout: Duration) -> PgPool {
+        let hosts = match self {
+            Self::Pool(pool) => return pool.clone(),
+            Self::Hosts(hosts) => hosts,
+        };
+
+        // The ping of sqlx has no timeout, and would keep a connection to a former primary.
+        let pool = PgPoolOptions::new()
+            .max_connections(connections_max)
+            .test_before_acquire(false)
+            .before_acquire(move |connection, _| {
+                Box::pin(async move {
+                    let checked = within(timeout, check_writable(connection)).await;
+                    checked.map(|()| true).map_err(|error| io::Error::other(error).into())
+                })
+            });
+        hosts.pool.insert(pool.connect_lazy_with(renewed(&hosts.options[0]))).clone()
     }
 
     /// Opens a connection. Each host has the whole `timeout`.
     pub(crate) async fn connect(&self, timeout: Duration) -> Result<PgConnection, DatabaseError> {
-        let (hosts, last_primary) = match self {
-            Self::Pool(pool) => return within(timeout, open(&pool.connect_options())).await,
-            Self::Hosts(hosts, _) if hosts.len() == 1 => return within(timeout, open(&hosts[0])).await,
-            Self::Hosts(hosts, last_primary) => (hosts, last_primary),
-        };
+        match self {
+            Self::Pool(pool) => within(timeout, open(&pool.connect_options())).await,
+            Self::Hosts(hosts) => hosts.connect(timeout).await,
+        }
+    }
+}
+
+impl Hosts {
+    async fn connect(&self, timeout: Duration) -> Result<PgConnection, DatabaseError> {
+        if let [host] = &self.options[..] {
+            return within(timeout, open(host)).await.inspect(|_| self.set_primary(0));
+        }
 
         // One after the other, as in libpq, so that all processes agree if two servers accept writes.
-        let first = last_primary.load(Ordering::Relaxed);
+        let first = self.last_primary.load(Ordering::Relaxed);
         let mut errors = Vec::new();
-        for index in (first..hosts.len()).chain(0..first) {
-            match within(timeout, open_primary(&hosts[index])).await {
+        for index in (first..self.options.len()).chain(0..first) {
+            match within(timeout, open_primary(&self.options[index])).await {
                 Ok(connection) => {
-                    last_primary.store(index, Ordering::Relaxed);
+                    self.set_primary(index);
                     return Ok(connection);
                 }
                 Err(error) => errors.push(error),
@@ -48,14 +89,29 @@ impl Target {
         errors.rotate_right(first);
         Err(DatabaseError::NoPrimary(errors))
     }
+
+    /// Also makes the pool read renewed certificates, as the connection of the store has done.
+    fn set_primary(&self, index: usize) {
+        self.last_primary.store(index, Ordering::Relaxed);
+
+        if let Some(pool) = &self.pool {
+            pool.set_connect_options(renewed(&self.options[index]));
+        }
+    }
 }
 
 async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
+    // The log of slow statements would contain responses.
+    renewed(options).disable_statement_logging().connect().await
+}
+
+/// Returns the options for new connections.
+fn renewed(options: &PgConnectOptions) -> PgConnectOptions {
     // Setting the mode clears the certificates that sqlx has cached, so that it reads renewed files.
     let options = options.clone().ssl_mode(options.get_ssl_mode());
 
-    // PgBouncer rejects `extra_float_digits`, and the log of slow statements would contain responses.
-    options.extra_float_digits(None).disable_statement_logging().connect().await
+    // PgBouncer rejects `extra_float_digits`.
+    options.extra_float_digits(None)
 }
 
 async fn open_primary(options: &PgConnectOptions) -> Result<PgConnection, DatabaseError> {

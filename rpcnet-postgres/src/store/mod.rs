@@ -103,6 +103,7 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct PostgresStore {
     records: Arc<Records>,
+    pool: PgPool,
 }
 
 impl PostgresStore {
@@ -136,6 +137,14 @@ impl PostgresStore {
     /// The same as for [`connect`](Self::connect).
     pub async fn with_pool(pool: &PgPool, settings: PostgresSettings) -> Result<Self, StoreError> {
         Self::open(Target::Pool(pool.clone()), settings.namespace, settings).await
+    }
+
+    /// Returns a pool for your own queries in the database of the store, such as the transaction for [`commit`](Self::commit).
+    ///
+    /// It opens up to [`connections`](PostgresSettings::connections) further connections as it needs them, and follows the store to a new
+    /// primary. After [`with_pool`](Self::with_pool), it is that pool.
+    pub fn pool(&self) -> &PgPool {
+        &self.pool
     }
 
     /// Returns the SQL that creates or upgrades the tables, for your migration tool. It is one statement, and can run repeatedly.
@@ -225,20 +234,21 @@ impl PostgresStore {
 
     /// Boxed, so that the future of the caller stays small, and its crate does not compile this one again.
     fn open(
-        target: Target,
+        mut target: Target,
         namespace: Option<&str>,
         settings: PostgresSettings,
     ) -> BoxFuture<'_, Result<Self, StoreError>> {
         Box::pin(async move {
             settings.validate().map_err(open_error)?;
             let schema = schema_name(namespace).map_err(open_error)?;
+            let pool = target.handler_pool(settings.connections, settings.timeout);
 
             let records = Arc::new(Records::open(target, schema, settings).await.map_err(open_error)?);
             tokio::spawn(clean_up_periodically(
                 Arc::downgrade(&records),
                 records.database.connections.clone(),
             ));
-            Ok(Self { records })
+            Ok(Self { records, pool })
         })
     }
 }

@@ -28,6 +28,8 @@ pub struct PostgresSettings {
     /// The timeout of each operation, including the wait for a connection, up to 1 h. The default is 2 s.
     pub timeout: Duration,
     /// The maximum number of connections for claims, at least 1. The store opens one more to renew leases. The default is 8.
+    ///
+    /// It also limits the separate [`pool`](crate::PostgresStore::pool) for your own queries.
     pub connections: u32,
     /// Whether the claims of methods with `on_unknown = "rerun"` wait for the disk. The claims of other methods always do. The default is
     /// `true`.

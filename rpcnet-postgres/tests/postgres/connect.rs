@@ -203,6 +203,48 @@ async fn of_several_hosts_the_store_uses_the_current_primary() {
     assert_eq!(server.start_cheque(2).await.finish(Ok(2)).await.unwrap(), 2);
 }
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_pool_of_the_store_leaves_a_former_primary() {
+    let primary = start_postgres();
+    let standby = primary.start_standby();
+
+    let hosts = [standby.socket_folder(), primary.socket_folder()];
+    let hosts = hosts.map(|folder| format!("{}:5432", folder.display()).replace('/', "%2F")).join(",");
+    let url = format!("postgres://postgres@{hosts}/postgres?connections=3&{PATIENT}");
+    let store = PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap();
+    let insert = |id: i64| sqlx::query("INSERT INTO ledger VALUES ($1)").bind(id).execute(store.pool());
+
+    assert_eq!(store.pool().options().get_max_connections(), 3);
+    insert(1).await.unwrap();
+
+    // The former primary keeps its sessions.
+    primary.require_standby();
+    primary.sql("ALTER SYSTEM SET default_transaction_read_only = on");
+    primary.sql("SELECT pg_reload_conf()");
+    standby.promote();
+    while primary.sql("SHOW default_transaction_read_only") != "on" {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    store.replace_cluster_name("a write that finds the new primary").await.unwrap();
+    insert(2).await.unwrap();
+    assert_eq!(ledger(&standby), "1 2");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_pool_of_the_store_connects_through_pgbouncer() {
+    let postgres = start_postgres();
+    let bouncer = Bouncer::start(&postgres).await;
+    let store = PostgresStore::connect(bouncer.url(), patient_settings()).await.unwrap();
+
+    for statement in ["INSERT INTO ledger VALUES (1)", "INSERT INTO ledger VALUES (2)"] {
+        sqlx::raw_sql(statement).execute(store.pool()).await.unwrap();
+    }
+    assert_eq!(ledger(&postgres), "1 2");
+}
+
 /// Gives the server a certificate of a new authority. Returns the port, and the certificate of the authority.
 fn renew_certificate(postgres: &mut TestPostgres, name: &str) -> (u16, String) {
     let (authority, key) = (certificate_authority(name), KeyPair::generate().unwrap());
