@@ -13,6 +13,7 @@ use crate::{
     jobs::Job,
     run::{Parts, Stop, leave},
     signals::{self, Signals},
+    store::TypedStore,
     worker::Worker,
 };
 
@@ -32,6 +33,8 @@ pub struct App {
     worker: Option<Worker>,
     parts: Parts,
     components: Components,
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only PostgreSQL has a typed store"))]
+    store: TypedStore,
     /// The methods and callers of each rule. They are added last, because a rule can come before its service.
     access_rules: Vec<(String, Vec<String>)>,
     /// The name, the count and the methods of each group of slots. They are added last too.
@@ -50,6 +53,7 @@ impl App {
         worker: Option<Worker>,
         parts: Parts,
         mut components: Components,
+        store: TypedStore,
         signals: Option<Signals>,
     ) -> Self {
         components.add_services(worker.iter().flat_map(|worker| worker.server.service_names()));
@@ -58,6 +62,7 @@ impl App {
             worker,
             parts,
             components,
+            store,
             access_rules: Vec::new(),
             slots: Vec::new(),
             unlimited: Vec::new(),
@@ -96,6 +101,29 @@ impl App {
     /// Returns the RPC server, or `None` after [`join`](crate::AppBuilder::join).
     pub fn server(&self) -> Option<&Server> {
         self.worker.as_ref().map(|worker| &worker.server)
+    }
+
+    /// Returns the store of `RPCNET_STORE`, for handlers that [commit](rpcnet_postgres::PostgresStore::commit) their data together with
+    /// their result. Its [`pool`](rpcnet_postgres::PostgresStore::pool) connects to the same database.
+    ///
+    /// ```no_run
+    /// # use rpcnet_app::prelude::*;
+    /// # async fn example(app: App, ctx: Context) -> rpcnet::Result<u32> {
+    /// let store = app.postgres_store()?;
+    ///
+    /// // In a handler:
+    /// let transaction = store.pool().begin().await?;
+    /// store.commit(&ctx, transaction, Ok(7)).await?
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the variable names no PostgreSQL, if the code has set another store, or after
+    /// [`join`](crate::AppBuilder::join), which opens none.
+    #[cfg(feature = "postgres")]
+    pub fn postgres_store(&self) -> Result<rpcnet_postgres::PostgresStore, StartError> {
+        self.store.postgres.clone().ok_or(StartError::NoPostgresStore)
     }
 
     /// Returns the name of this node, from `RPCNET_LABEL`.

@@ -30,7 +30,7 @@ use crate::{
     process, readiness,
     run::Parts,
     signals::Signals,
-    store,
+    store::{self, TypedStore},
     worker::{Clients, Worker, is_loopback},
 };
 
@@ -68,6 +68,8 @@ pub struct AppBuilder {
     server_settings: Vec<Configure<ServerBuilder>>,
     node_settings: Vec<Configure<ClusterMembershipBuilder>>,
     http_settings: Vec<Configure<HttpServerBuilder, Result<HttpServerBuilder, HttpError>>>,
+    /// Set when the store is open.
+    store: TypedStore,
     has_quorum_gate: bool,
     handles_signals: bool,
     /// Whether the app runs in a test cluster, without an HTTP port and signals.
@@ -142,6 +144,7 @@ impl App {
             server_settings: Vec::new(),
             node_settings: Vec::new(),
             http_settings: Vec::new(),
+            store: TypedStore::default(),
             has_quorum_gate: false,
             handles_signals: false,
             is_simulated: false,
@@ -521,11 +524,20 @@ impl AppBuilder {
         }
 
         if let Some(url) = &self.environment.store_url {
-            server = store::add_store(server, url).await?;
+            (server, self.store) = store::add_store(server, url).await?;
         }
 
+        let from_variable = server.configured_store();
         let mut server =
             self.server_settings.drain(..).fold(server, |server, configure| configure.into_inner()(server));
+        if self.environment.store_url.is_some() && store::is_replaced(from_variable, &server) {
+            self.store = TypedStore::default();
+            tracing::warn!(
+                "`with_server` has replaced the store of RPCNET_STORE, so the settings in its URL have no effect; remove one of the \
+                 two stores. `App::postgres_store` returns that of the variable"
+            );
+        }
+
         if self.has_quorum_gate {
             server = server.layer(ClusterMembership::quorum_gate_of(Arc::clone(&self.node)));
         }
@@ -587,7 +599,13 @@ impl AppBuilder {
         let signals = signals.transpose().map_err(StartError::Signal)?;
 
         let drain_timeout = self.environment.drain_timeout;
-        Ok(App::new(worker, Parts { node, http, client, drain_timeout }, self.components, signals))
+        Ok(App::new(
+            worker,
+            Parts { node, http, client, drain_timeout },
+            self.components,
+            self.store,
+            signals,
+        ))
     }
 }
 

@@ -88,6 +88,12 @@ pub enum StartError {
         /// The components of the program.
         known: Vec<String>,
     },
+    /// The program needs the store of `RPCNET_STORE` in PostgreSQL, but the app has another one, or none.
+    #[error(
+        "this program needs PostgreSQL: set RPCNET_STORE to `postgres://USER:PASSWORD@HOST/DATABASE`; if it is set, start the app with \
+         `bind`, and set no store in code"
+    )]
+    NoPostgresStore,
 }
 
 impl fmt::Debug for StartError {

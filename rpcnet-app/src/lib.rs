@@ -70,6 +70,7 @@
 //! | call workers | [`ResilientClient`](prelude::ResilientClient), or [`AnyChannel`](prelude::AnyChannel) where a test passes a fake. [`CallOptions`](prelude::CallOptions) sets a timeout or a [`Priority`](prelude::Priority) |
 //! | handle a failed call | [`CallError`](prelude::CallError) has the method's error, or a [`Status`](prelude::Status) with its [`Reason`](prelude::Reason). [`Executed`](prelude::Executed) shows whether the method ran |
 //! | check a change of the API | [`Schema`](prelude::Schema) |
+//! | commit data with a result | `PostgresStore`, from `App::postgres_store`, with the feature `postgres` |
 //! | open a store in code | `PostgresStore` with `PostgresSettings`, `RedisStore` or `RedbStore`, each with its feature |
 //! | test a crash or a deployment | `TestCluster` with `TestClusterExt`, `TestApp`, `TestStore` and `for_each_seed`, with the feature `testkit` |
 //! | serve and call without a cluster | [`Server`](prelude::Server) and [`Channel`](prelude::Channel) |
@@ -79,7 +80,7 @@
 //! | feature | default | adds |
 //! |---|---|---|
 //! | `otel` | no | traces, if `OTEL_EXPORTER_OTLP_ENDPOINT` is set and the program has no `tracing` subscriber |
-//! | `postgres` | no | `RPCNET_STORE=postgres://…`, and the module `postgres` |
+//! | `postgres` | no | `RPCNET_STORE=postgres://…`, `App::postgres_store`, and the module `postgres` |
 //! | `redis` | no | `RPCNET_STORE=redis://…` |
 //! | `redb` | no | `RPCNET_STORE=redb:PATH` |
 //! | `testkit` | no | the module `testkit`, which runs apps in a simulated cluster |

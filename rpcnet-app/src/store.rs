@@ -1,11 +1,23 @@
 //! Opens the store that `RPCNET_STORE` names.
 
+use std::sync::Arc;
+
 use rpcnet::{CacheLimits, ServerBuilder, store::RecordStore, workspace::StoreUrl};
 
 use crate::error::StartError;
 
+/// The store of `RPCNET_STORE` in its own type, for handlers that commit with it.
+#[derive(Debug, Default)]
+pub(crate) struct TypedStore {
+    #[cfg(feature = "postgres")]
+    pub(crate) postgres: Option<rpcnet_postgres::PostgresStore>,
+}
+
 /// Opens the store at `url`, and passes it to the server. No error contains the URL, which can have a password.
-pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<ServerBuilder, StartError> {
+pub(crate) async fn add_store(
+    server: ServerBuilder,
+    url: &str,
+) -> Result<(ServerBuilder, TypedStore), StartError> {
     let (scheme, _) = url.split_once([':', '?']).unwrap_or((url, ""));
     let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
 
@@ -17,7 +29,7 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
         );
     }
 
-    match scheme {
+    let server = match scheme {
         "memory" if url.contains('?') => Ok(server.cache_limits(split_limits(url)?.1)),
         "memory" => Ok(server),
         #[cfg(feature = "redis")]
@@ -30,7 +42,8 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
         #[cfg(feature = "postgres")]
         "postgres" | "postgresql" => {
             let store = rpcnet_postgres::PostgresStore::connect(url, Default::default()).await;
-            Ok(server.store(store.map_err(StartError::Store)?))
+            let store = store.map_err(StartError::Store)?;
+            return Ok((server.store(store.clone()), TypedStore { postgres: Some(store) }));
         }
         #[cfg(not(feature = "postgres"))]
         "postgres" | "postgresql" => Err(missing_feature("postgres")),
@@ -41,7 +54,14 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
         _ => Err(invalid(
             "unknown kind of store; use `redis://HOST`, `postgres://HOST/DATABASE`, `redb:PATH` or `memory`",
         )),
-    }
+    };
+    Ok((server?, TypedStore::default()))
+}
+
+/// Returns whether the server has got another store than `earlier`.
+pub(crate) fn is_replaced(earlier: Option<Arc<dyn RecordStore>>, server: &ServerBuilder) -> bool {
+    let Some(current) = server.configured_store() else { return earlier.is_some() };
+    earlier.is_none_or(|earlier| !Arc::ptr_eq(&earlier, &current))
 }
 
 /// Returns whether the store can have records of an earlier process that no other worker can read.

@@ -6,21 +6,18 @@
 //! RPCNET_STORE='postgres://app:PASSWORD@primary.example.com/orders?sslmode=verify-full'
 //! ```
 //!
-//! Use this crate directly to change your data exactly once. Open the [`PostgresStore`] yourself, and keep a clone for your handlers:
+//! To change your data exactly once, give that [`PostgresStore`] to your handlers:
 //!
 //! ```ignore
-//! let store = PostgresStore::connect(url, PostgresSettings::default()).await?;
-//! let pool = PgPool::connect(url).await?;
-//!
-//! let service = BankServer::new(BankService { pool, store: store.clone() });
-//! let app = App::from_env()?.with_server(|server| server.store(store)).bind().await?;
-//! let app = app.service(service);
+//! let app = settings.bind().await?; // `settings` is `App::from_env()?`
+//! let store = app.postgres_store()?;
+//! let app = app.service(BankServer::new(BankService { store }));
 //! ```
 //!
 //! A handler then ends with [`commit`](PostgresStore::commit), which writes the record in its transaction:
 //!
 //! ```ignore
-//! let mut transaction = self.pool.begin().await.map_err(failed)?;
+//! let mut transaction = self.store.pool().begin().await.map_err(failed)?;
 //! let insert = "INSERT INTO example_payments (recipient, cents) VALUES ($1, $2) RETURNING number";
 //! let insert = sqlx::query_scalar(insert).bind(to).bind(cents);
 //! let number = insert.fetch_one(&mut *transaction).await.map_err(failed)?;

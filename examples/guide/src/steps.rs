@@ -4,11 +4,7 @@ use std::{fmt::Display, future::pending};
 
 use rpcnet::prelude::*;
 use rpcnet_app::{App, AppBuilder};
-use rpcnet_postgres::{
-    PostgresSettings, PostgresStore,
-    sqlx::{self, PgPool},
-    test_server::TestPostgres,
-};
+use rpcnet_postgres::{PostgresStore, sqlx, test_server::TestPostgres};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,7 +40,6 @@ trait Checkout {
 
 struct Till {
     shipping: ShippingClient<AnyChannel>,
-    pool: PgPool,
     store: PostgresStore,
 }
 
@@ -53,7 +48,7 @@ impl Checkout for Till {
         // ANCHOR: complete
         let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, cents)).await?;
 
-        let mut transaction = self.pool.begin().await.map_err(StepError::Failed)?;
+        let mut transaction = self.store.pool().begin().await.map_err(StepError::Failed)?;
         let insert = sqlx::query("INSERT INTO orders (parcel) VALUES ($1)").bind(&parcel);
         insert.execute(&mut *transaction).await.map_err(StepError::Failed)?;
 
@@ -62,16 +57,13 @@ impl Checkout for Till {
     }
 }
 
-async fn wire(settings: AppBuilder, url: &str) -> rpcnet::Result<App> {
+async fn wire(settings: AppBuilder) -> rpcnet::Result<App> {
     // ANCHOR: store
-    let store = PostgresStore::connect(url, PostgresSettings::default()).await?;
-    let pool = PgPool::connect(url).await?;
-
-    let server_store = store.clone();
-    let app = settings.with_server(|server| server.store(server_store)).bind().await?;
+    let app = settings.bind().await?;
+    let store = app.postgres_store()?;
 
     let shipping = ShippingClient::new(app.channel());
-    let app = app.service(CheckoutServer::new(Till { shipping, pool, store }));
+    let app = app.service(CheckoutServer::new(Till { shipping, store }));
     // ANCHOR_END: store
 
     Ok(app.service(ShippingServer::new(Warehouse)))
@@ -81,7 +73,7 @@ async fn wire(settings: AppBuilder, url: &str) -> rpcnet::Result<App> {
 #[ignore = "needs PostgreSQL"]
 async fn an_order_is_stored_once_after_its_query_has_failed() -> rpcnet::Result<()> {
     let postgres = TestPostgres::spawn();
-    let app = wire(App::from_vars([("RPCNET_LABEL", "checkout")])?, &postgres.url()).await?;
+    let app = wire(App::from_vars([("RPCNET_STORE", postgres.url())])?).await?;
     let checkout = CheckoutClient::new(app.client());
     tokio::spawn(app.run_until(pending()));
 

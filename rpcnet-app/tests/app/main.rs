@@ -6,6 +6,8 @@ mod access;
 mod bearer_tokens;
 mod callers;
 mod certificates;
+#[cfg(unix)]
+mod commits;
 mod components;
 mod deployments;
 mod durable;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rpcnet::{AppError, Reason, prelude::*};
 use rpcnet_app::App;
 use rpcnet_postgres::{
-    PostgresSettings, PostgresStore,
+    PostgresStore,
     sqlx::{self, PgPool},
 };
 use tokio::time::sleep;
@@ -21,7 +21,6 @@ trait Bank {
 }
 
 struct BankService {
-    pool: PgPool,
     store: PostgresStore,
 }
 
@@ -35,7 +34,7 @@ impl Bank for BankService {
             ctx.not_executed(AppError::msg("the ledger is unavailable"))
         };
 
-        let mut transaction = self.pool.begin().await.map_err(failed)?;
+        let mut transaction = self.store.pool().begin().await.map_err(failed)?;
         let insert = "INSERT INTO example_payments (recipient, cents) VALUES ($1, $2) RETURNING number";
         let insert = sqlx::query_scalar(insert).bind(to).bind(cents);
         let number = insert.fetch_one(&mut *transaction).await.map_err(failed)?;
@@ -47,13 +46,12 @@ impl Bank for BankService {
 
 /// Starts a server, and returns its client.
 async fn start_server(url: &str) -> rpcnet::Result<BankClient> {
-    // ANCHOR: serve
-    let store = PostgresStore::connect(url, PostgresSettings::default()).await?;
-    let pool = PgPool::connect(url).await?;
+    let settings = App::from_vars(std::env::vars_os().chain([("RPCNET_STORE".into(), url.into())]))?;
 
-    let service = BankServer::new(BankService { pool, store: store.clone() });
-    let app = App::from_env()?.with_server(|server| server.store(store)).bind().await?;
-    let app = app.service(service);
+    // ANCHOR: serve
+    let app = settings.bind().await?; // `settings` is `App::from_env()?`
+    let store = app.postgres_store()?;
+    let app = app.service(BankServer::new(BankService { store }));
     // ANCHOR_END: serve
 
     let address = app.server().expect("`bind` starts a server").local_addr();
