@@ -127,6 +127,13 @@ pub(crate) fn write(text: &str) {
     }
 }
 
+/// Quotes a text for a command that the user pastes into a shell.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain =
+        text.chars().all(|character| character.is_ascii_alphanumeric() || "/_.-".contains(character));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Prints a line to standard output.
 pub(crate) fn line(parts: impl IntoIterator<Item = Text>) {
     write(&(render(parts, &io::stdout()) + "\n"));

@@ -1,17 +1,20 @@
 //! Runs the components that the arguments name, or all of them.
 
 use rpcnet_app::prelude::*;
-use services::CardProvider;
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
+    if cfg!(all(feature = "testkit", not(debug_assertions))) {
+        eprintln!("warning: this release has test features; build it with `--no-default-features`");
+    }
+
     let components = Vec::from_iter(std::env::args().skip(1));
     if components.iter().any(|name| name.starts_with('-')) {
         return Err("pass the names of components, such as `payment`, or none to run all".into());
     }
 
     let settings = App::from_env()?.components(&components);
-    let mut app = services::wire(settings, CardProvider::default()).await?;
+    let mut app = services::wire(settings).await?;
 
     if components.is_empty()
         && let Some(url) = app.http().url().map(str::to_owned)

@@ -1,12 +1,16 @@
 //! The service `Orders`.
 
-use api::{Order, Orders, OrdersServer, PaymentClient};
+use api::{OrderError, Orders, OrdersServer, PaymentClient, Receipt};
 use rpcnet_app::prelude::*;
 
-use crate::{CLIENTS, WORKERS};
+use crate::{
+    access::{CLIENTS, WORKERS},
+    catalog::price_of,
+};
 
 pub(crate) async fn wire(app: App) -> rpcnet::Result<App> {
     let payment = PaymentClient::new(app.channel());
+
     let app = app.allow("Orders/*", [CLIENTS, WORKERS]);
     Ok(app.service(OrdersServer::new(OrdersService { payment })))
 }
@@ -16,25 +20,15 @@ struct OrdersService {
 }
 
 impl Orders for OrdersService {
-    // After a crash, this runs again on another worker, and each finished step returns its recorded
-    // result. So put each effect, and each value that can change, into a step, and keep its name.
-    async fn place(&self, ctx: Context, _request_id: Uuid, item: String) -> rpcnet::Result<Order> {
-        let Some(cents) = ctx.run_step("price", |_| price_of(&item)).await? else {
-            return Ok(Order::UnknownItem);
-        };
+    // After a crash or a `?`, a worker runs this again, and each finished step returns its stored
+    // value. So put each effect, and each value that can change, into a step, and keep its name.
+    async fn place(&self, ctx: Context, _id: Uuid, item: String) -> Result<Receipt, OrderError> {
+        let price = ctx.run_step("price", |_| price_of(&item)).await?;
+        let cents = price.ok_or_else(|| ctx.final_error(OrderError::UnknownItem))?;
 
         let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
-        let Some(receipt) = charge else {
-            return Ok(Order::Declined);
-        };
-        Ok(Order::Paid(receipt))
-    }
-}
+        let receipt = charge.ok_or_else(|| ctx.final_error(OrderError::Declined))?;
 
-async fn price_of(item: &str) -> rpcnet::Result<Option<u64>> {
-    Ok(match item {
-        "lamp" => Some(4_900),
-        "piano" => Some(900_000),
-        _ => None,
-    })
+        Ok(receipt)
+    }
 }

@@ -3,7 +3,7 @@
 use api::{Payment, PaymentServer, Receipt};
 use rpcnet_app::prelude::*;
 
-use crate::{CardProvider, WORKERS};
+use crate::{access::WORKERS, cards::CardProvider};
 
 pub(crate) async fn wire(app: App, cards: CardProvider) -> rpcnet::Result<App> {
     let app = app.allow("Payment/*", [WORKERS]);
@@ -22,7 +22,7 @@ impl Payment for PaymentService {
         cents: u64,
     ) -> rpcnet::Result<Option<Receipt>> {
         // A crash can cause a second call to the provider, but with the same key. An `Err` is not
-        // recorded, so that a retry can succeed. A final result, such as a decline, belongs in `Ok`.
+        // recorded, so that a retry can succeed. A final result, such as a decline, is an `Ok`.
         Ok(ctx.run_step("card", |key| self.cards.charge(key, cents)).await?)
     }
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use api::{Order, OrdersClient};
+use api::{OrderError, OrdersClient};
 use rpcnet_app::prelude::*;
 use services::CardProvider;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 
 const COMPONENTS: [&str; 2] = ["orders", "payment"];
 const ORDERS: usize = 50;
@@ -18,13 +18,13 @@ async fn start(
     component: &str,
     number: u32,
 ) -> rpcnet::Result<TestApp> {
-    let worker =
-        cluster.app(&format!("{component}-{number}")).identity(WORKER).store(&cluster.store());
-    worker.start(|settings| services::wire(settings.components([component]), cards.clone())).await
+    let label = format!("{component}-{number}");
+    let app = cluster.app(&label).identity(WORKER).store(&cluster.store());
+    app.start(|settings| services::wire_with(settings.components([component]), cards.clone())).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_order_is_charged_once_although_a_worker_is_killed() -> rpcnet::Result<()> {
+async fn each_order_is_charged_once_without_its_caller_and_despite_a_crash() -> rpcnet::Result<()> {
     for killed in COMPONENTS {
         let (cluster, cards) = (TestCluster::new(1), CardProvider::default());
         for component in COMPONENTS {
@@ -33,20 +33,27 @@ async fn each_order_is_charged_once_although_a_worker_is_killed() -> rpcnet::Res
         let second_worker = start(&cluster, &cards, killed, 2).await?;
         cluster.converged().await;
 
-        let web = cluster.app("web").identity("spiffe://prod/clients/web").connect().await?;
-        let mut calls = JoinSet::new();
-        for _ in 0..ORDERS {
-            sleep(Duration::from_millis(10)).await;
-            let (orders, id) = (OrdersClient::new(web.client()), cluster.request_id());
-            calls.spawn(async move { orders.place(id, "lamp".into()).await });
+        let caller = cluster.app("caller").identity("spiffe://prod/clients/caller");
+        let orders = OrdersClient::new(caller.connect().await?.client());
+        let impatient = orders.with(CallOptions::new().timeout(Duration::from_millis(10)));
+
+        // The caller gives up on each order, because the card provider needs 100 ms.
+        let ids = Vec::from_iter((0..ORDERS).map(|_| cluster.request_id()));
+        for &id in &ids {
+            let error =
+                impatient.place(id, "lamp".into()).await.expect_err("it cannot be paid yet");
+            assert_eq!(error.reason(), Some(Reason::DeadlineExceeded), "{error}");
         }
 
-        // Orders are in each step now. The provider has charged some, but has not responded yet.
+        // The provider has charged the last orders, but has not responded yet.
+        assert!(cluster.store().open_requests() > 0);
         second_worker.kill();
 
-        for order in calls.join_all().await {
-            let order = order.map_err(|error| format!("{killed} was killed: {error}"))?;
-            assert!(matches!(order, Order::Paid(_)), "{killed} was killed: {order:?}");
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(cluster.store().open_requests(), 0, "{killed} was killed");
+
+        for id in ids {
+            assert_eq!(orders.place(id, "lamp".into()).await?.cents, 4_900);
         }
         assert_eq!(cards.count().await, ORDERS, "{killed} was killed");
     }
@@ -56,14 +63,17 @@ async fn each_order_is_charged_once_although_a_worker_is_killed() -> rpcnet::Res
 #[tokio::test(start_paused = true)]
 async fn a_retried_or_refused_order_charges_nothing() -> rpcnet::Result<()> {
     let (cluster, cards) = (TestCluster::new(1), CardProvider::default());
-    let app = cluster.app("all").identity(WORKER);
-    let app = app.start(|settings| services::wire(settings, cards.clone())).await?;
+    let app = cluster.app("all").identity(WORKER).store(&cluster.store());
+    let app = app.start(|settings| services::wire_with(settings, cards.clone())).await?;
     let orders = OrdersClient::new(app.client());
 
     let id = cluster.request_id();
     assert_eq!(orders.place(id, "lamp".into()).await?, orders.place(id, "lamp".into()).await?);
-    assert_eq!(orders.place(cluster.request_id(), "piano".into()).await?, Order::Declined);
-    assert_eq!(orders.place(cluster.request_id(), "moon".into()).await?, Order::UnknownItem);
+
+    for (item, expected) in [("piano", OrderError::Declined), ("moon", OrderError::UnknownItem)] {
+        let result = orders.place(cluster.request_id(), item.into()).await;
+        assert!(matches!(&result, Err(CallError::App(error)) if *error == expected), "{result:?}");
+    }
     assert_eq!(cards.count().await, 1);
     Ok(())
 }

@@ -1,6 +1,10 @@
 //! `rpcnet new`. `examples/template` runs the tests of its project, and the stage `template` builds it as a user does.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use serde_json::Value;
 
@@ -12,20 +16,33 @@ fn new(folder: &Path, arguments: &[&str]) -> Output {
     Output::of(rpcnet(&["new"]).args(arguments).current_dir(folder))
 }
 
-/// Returns the dependencies on RpcNet as cargo reads them.
+/// Returns the dependencies on RpcNet as cargo reads them in the folder of the project.
 fn dependencies(project: &Path) -> Vec<Value> {
     let arguments = ["metadata", "--no-deps", "--offline", "--format-version=1"];
-    let manifest = format!("--manifest-path={}", project.join("Cargo.toml").display());
     let metadata =
-        Output::of(Command::new(env!("CARGO")).args(arguments).arg(manifest)).expect(0, &[]).json();
+        Output::of(Command::new(env!("CARGO")).args(arguments).current_dir(project)).expect(0, &[]).json();
 
     let packages = metadata["packages"].as_array().unwrap();
     let all = packages.iter().flat_map(|package| package["dependencies"].as_array().unwrap());
     let own =
         Vec::from_iter(all.filter(|other| other["name"].as_str().unwrap().starts_with("rpcnet")).cloned());
 
-    assert_eq!(own.len(), 4);
+    assert_eq!(own.len(), 3);
     own
+}
+
+/// Returns the paths and the texts of all files below a folder.
+fn files(folder: &Path) -> Vec<(PathBuf, String)> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let read = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => vec![(path.clone(), fs::read_to_string(path).unwrap())],
+    };
+    paths.flat_map(read).collect()
+}
+
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
 #[test]
@@ -47,13 +64,148 @@ fn the_project_takes_rpcnet_from_the_repository_and_has_its_name() {
     );
 }
 
+#[test]
+fn each_variant_has_its_modules_and_no_syntax_of_the_template() {
+    for (flags, has_postgres) in [(&[][..], false), (&["--postgres"], true)] {
+        let folder = tempfile::tempdir().unwrap();
+        new(folder.path(), &[&["shop", "--git", URL], flags].concat()).expect(0, &["cd shop && "]);
+        let project = folder.path().join("shop");
+        dependencies(&project);
+
+        for (path, text) in files(&project) {
+            for syntax in ["{{if", "{{else", "{{end", "{{name", "{{exclusion", "#[path", "ANCHOR"] {
+                assert!(!text.contains(syntax), "{syntax} in {}", path.display());
+            }
+            for module in text.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')) {
+                let module = path.with_file_name(module);
+                assert!(module.with_extension("rs").exists() || module.join("mod.rs").exists(), "{module:?}");
+            }
+        }
+
+        for (file, part) in [("Cargo.toml", "sqlx"), ("compose.yaml", "[web]"), ("README.md", "DATABASE_URL")]
+        {
+            assert_eq!(
+                fs::read_to_string(project.join(file)).unwrap().contains(part),
+                has_postgres,
+                "{file}"
+            );
+        }
+        assert_eq!(project.join("migrations/0001_orders.sql").exists(), has_postgres);
+    }
+}
+
+#[test]
+fn compose_publishes_the_port_that_the_readme_gives_to_the_command() {
+    let folder = tempfile::tempdir().unwrap();
+    new(folder.path(), &["shop", "--git", URL]).expect(0, &[]);
+    let read = |file| fs::read_to_string(folder.path().join("shop").join(file)).unwrap();
+
+    let (readme, compose) = (read("README.md"), read("compose.yaml"));
+    let (_, section) = readme.split_once("## Run containers").unwrap();
+    let seed = section.split_whitespace().find_map(|word| word.strip_prefix("RPCNET_SEEDS=")).unwrap();
+    let (_, port) = seed.split_once(':').unwrap();
+
+    assert!(compose.contains(&format!("RPCNET_RPC_ADDRESS: \"0.0.0.0:{port}\"")), "{compose}");
+    assert!(compose.contains(&format!("\"{seed}:{port}\"")), "{compose}");
+}
+
+#[cfg(unix)]
+#[test]
+fn the_name_is_the_last_part_of_a_path_and_a_relative_source_still_leads_to_the_repository() {
+    use std::os::unix::fs::symlink;
+
+    for typed in [
+        "./shop",
+        "shop/",
+        "services/shop",
+        "my services/./shop//",
+        "../other/shop",
+        "link/shop",
+        ".",
+        "ABSOLUTE",
+    ] {
+        let root = tempfile::tempdir().unwrap();
+        let current = root.path().join("work/shop");
+        fs::create_dir_all(&current).unwrap();
+        symlink(repository(), current.join("source")).unwrap();
+        symlink(root.path(), current.join("link")).unwrap();
+
+        let typed = typed.replace("ABSOLUTE", root.path().join("shop").to_str().unwrap());
+        let word = if typed.contains(' ') { format!("'{typed}'") } else { typed.clone() };
+        let advice = format!("the project shop; start it with: cd {word} &&");
+        new(&current, &[&typed, "--path", "source"]).expect(0, &[&advice]);
+
+        for dependency in dependencies(&current.join(&typed)) {
+            let manifest = Path::new(dependency["path"].as_str().unwrap()).join("Cargo.toml");
+            assert!(manifest.is_file(), "{typed}: {dependency}");
+        }
+    }
+}
+
+#[test]
+fn converts_the_addresses_of_git_and_pins_a_revision() {
+    let cases: [(&[&str], &str); 10] = [
+        (&["git@git.example:org/rpcnet.git"], "ssh://git@git.example/org/rpcnet.git"),
+        (&["ann@host:/srv/rpcnet.git"], "ssh://ann@host/srv/rpcnet.git"),
+        (&["git.example:~/rpcnet.git"], "ssh://git.example/~/rpcnet.git"),
+        (&["git@[::1]:rpcnet.git"], "ssh://git@[::1]/rpcnet.git"),
+        (&["ssh://git@host:2222/rpcnet.git"], "ssh://git@host:2222/rpcnet.git"),
+        (&[" git+HTTPS://git.example/rpcnet.git\n"], URL),
+        (&["http://host:3000/@org/rpcnet"], "http://host:3000/@org/rpcnet"),
+        (&[URL, "--rev", "71c31bd5"], "https://git.example/rpcnet.git?rev=71c31bd5"),
+        (&[URL, "--tag", "v\"1\"}x"], "https://git.example/rpcnet.git?tag=v\"1\"}x"),
+        (&[URL, "--branch", "next"], "https://git.example/rpcnet.git?branch=next"),
+    ];
+
+    for (arguments, source) in cases {
+        let folder = tempfile::tempdir().unwrap();
+        let output = new(folder.path(), &[&["shop", "--git"], arguments].concat());
+        assert!(!output.expect(0, &[]).stderr.contains("secret"), "{output:?}");
+
+        for dependency in dependencies(&folder.path().join("shop")) {
+            assert_eq!(dependency["source"], format!("git+{source}"));
+        }
+    }
+}
+
+#[test]
+fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
+    let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
+    let cases: [(&[&str], i32, &str); 15] = [
+        (&["shop", "--git", "https://hunter2@git.example/rpcnet.git"], 0, URL),
+        (&["shop", "--git", "https://ann:hunter2@git.example/rpcnet.git"], 0, URL),
+        (&["shop", "--git", "https://ann@x:hunter2#@git.example/rpcnet.git"], 0, URL),
+        (&["shop", "--git", "https://git.example/rpcnet.git?private_token=hunter2"], 0, URL),
+        (&["shop", "--git", "https://git.example/rpcnet.git#hunter2"], 0, URL),
+        (&["shop", "--git", "git://hunter2@git.example/rpcnet.git"], 0, "credential helper"),
+        (&["shop", "--git", "ssh://git:hunter2@git.example/rpcnet.git"], 0, "ssh://git@git.example/"),
+        (&["shop", "--git", &long_user], 0, "ssh://git.example/"),
+        (&["shop", "--git", "https://ann:hunter2/x@git.example/rpcnet.git"], 2, "credential helper"),
+        (&["shop", "--git", "https://x/hunter2@git.example/rpcnet.git"], 2, "credential helper"),
+        (&["shop", "--git", "https://git.example?token=hunter2"], 2, "invalid host"),
+        (&["shop", "--git", "ann.lee:hunter2@git.example/rpcnet.git"], 2, "needs a URL"),
+        (&["shop", "--git", URL, "--rev", "https://hunter2@git.example/rpcnet"], 2, "--rev needs"),
+        (&["shop", "--path", "https://git.example/rpcnet?token=hunter2"], 2, "use --git"),
+        (&["https://hunter2@git.example/shop", "--git", URL], 2, "with --git"),
+    ];
+
+    for (arguments, status, text) in cases {
+        let folder = tempfile::tempdir().unwrap();
+        let output = new(folder.path(), arguments);
+        output.expect(status, &[text]);
+
+        let written = format!("{output:?} {:?}", files(folder.path()));
+        assert!(!written.contains("hunter2"), "{arguments:?}");
+    }
+}
+
 #[cfg(unix)]
 #[test]
 fn a_relative_or_absolute_path_can_have_any_characters() {
     let folder = tempfile::tempdir().unwrap();
     let relative = "it's \"{{rpcnet-app}}\" ü";
     let absolute = folder.path().join(relative);
-    std::os::unix::fs::symlink(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), &absolute).unwrap();
+    std::os::unix::fs::symlink(repository(), &absolute).unwrap();
 
     for (name, path) in [("first", relative), ("second", absolute.to_str().unwrap())] {
         new(folder.path(), &[name, "--path", path]).expect(0, &["container"]);
@@ -86,15 +238,31 @@ fn explains_an_invalid_name_or_source() {
     let folder = tempfile::tempdir().unwrap();
     let rejects = |arguments: &[&str], text| _ = new(folder.path(), arguments).expect(2, &[text]);
 
-    for name in ["", "Shop", "my shop", "1shop", "a/b", "..", "shop-", "a-_b", "läden", &"a".repeat(41)] {
+    for name in ["", "Shop", "my shop", "1shop", "a/B", "/", "..", "shop-", "a-_b", "läden", &"a".repeat(41)]
+    {
         rejects(&[name, "--git", URL], "such as `web-shop`");
+    }
+    if cfg!(unix) {
+        rejects(&["a:b/shop", "--git", URL], "a folder with `:`");
     }
     rejects(&["rpcnet", "--git", URL], "`my-rpcnet`");
     rejects(&["build", "--git", URL], "`my-build`");
 
     rejects(&["shop"], "--git");
-    rejects(&["shop", "--git", "git@git.example:rpcnet.git"], "ssh://git@HOST/PATH");
-    rejects(&["shop", "--git", "https://ann:secret@git.example/rpcnet"], "credential helper");
+    for address in [
+        "",
+        "../rpcnet",
+        r"C:\rpcnet",
+        "https:/git.example/rpcnet",
+        "https://",
+        "ftp://a.example/b",
+        "git@host:",
+    ] {
+        rejects(&["shop", "--git", address], "`git@HOST:PATH`");
+    }
+    rejects(&["shop", "--git", URL, "--rev", ""], "--rev needs");
+    rejects(&["shop", "--git", URL, "--rev", "71c31bd5", "--tag", "v1"], "cannot be used with");
+    rejects(&["shop", "--path", ".", "--rev", "71c31bd5"], "cannot be used with");
     rejects(&["shop", "--path", "."], "the top folder");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }

@@ -13,7 +13,7 @@ use crate::{
     catalog::{self, Catalog, Version},
     cluster::{self, Cluster},
     connection::value,
-    output::{self, Tone, plain, units},
+    output::{self, Tone, plain, shell_word, units},
 };
 
 pub(super) fn command() -> Command {
@@ -111,13 +111,6 @@ fn example_command(name: &str, schema: &ServiceSchema, method: &MethodSchema) ->
         Some(item) => format!("echo {} | {command}", shell_word(&example::value(schema, item))),
         None => command,
     }
-}
-
-/// Quotes a text from the network, because the user pastes the example into a shell.
-fn shell_word(text: &str) -> String {
-    let is_plain =
-        text.chars().all(|character| character.is_ascii_alphanumeric() || "/_.".contains(character));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 fn print_types(schema: &ServiceSchema) {

@@ -1,25 +1,43 @@
 //! The services and their types. A program that only calls them needs no other crate from here.
 
+use std::fmt::Display;
+
 use rpcnet::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// Takes the orders of customers.
 #[rpc_trait]
 pub trait Orders {
-    /// Buys an item. After a failure, a retry with the same request id continues the order.
-    #[rpc(on_unknown = "rerun")]
-    async fn place(&self, ctx: Context, request_id: Uuid, item: String) -> rpcnet::Result<Order>;
+    /// Buys an item. The workers finish the order, even if the caller gives up. A call with the
+    /// same request id gets its result.
+    #[rpc(durable)]
+    async fn place(
+        &self,
+        ctx: Context,
+        request_id: Uuid,
+        item: String,
+    ) -> Result<Receipt, OrderError>;
 }
 
-/// The final result of an order.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Order {
-    /// The customer has paid.
-    Paid(Receipt),
-    /// The card was declined.
-    Declined,
+/// The reason why an order has no receipt.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
+pub enum OrderError {
     /// The item is not for sale.
+    #[error("the item is not for sale")]
     UnknownItem,
+    /// The card was declined.
+    #[error("the card was declined")]
+    Declined,
+    /// A step has failed. The order stays open, and the workers run it again.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Lets a handler use `?` for each step.
+impl<E: Display> From<StepError<E>> for OrderError {
+    fn from(error: StepError<E>) -> Self {
+        Self::Unavailable(error.to_string())
+    }
 }
 
 /// Charges cards.

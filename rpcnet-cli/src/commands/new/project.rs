@@ -1,0 +1,70 @@
+//! The folder and the name of a new project.
+
+use std::{
+    io,
+    path::{self, Component, Path, PathBuf},
+};
+
+/// The folders beside a program in cargo's build folder, and the dependencies of the project.
+const RESERVED_NAMES: [&str; 8] =
+    ["build", "deps", "examples", "incremental", "rpcnet", "rpcnet-app", "serde", "tokio"];
+
+/// Compose appends a service and a number, and the result must fit into the 63 bytes of a DNS label.
+const NAME_BYTES_MAX: usize = 40;
+
+pub(super) struct Project {
+    pub(super) folder: PathBuf,
+    pub(super) name: String,
+}
+
+impl Project {
+    /// Accepts a path such as `shop`, `services/shop/` or `.`.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // Cargo puts the build folder into a search path. The text can be a URL with a token, so the error does not quote it.
+        if text.contains("://") || (cfg!(unix) && text.contains(':')) {
+            return Err("cargo cannot run a program in a folder with `:`; name a folder such as `web-shop`, and pass a URL with --git".into());
+        }
+
+        let absolute = path::absolute(text).unwrap_or_default();
+        let name = absolute.file_name().unwrap_or_default().to_string_lossy();
+
+        check_name(&name).map_err(|problem| format!("invalid name `{name}`: {problem}"))?;
+        Ok(Self { folder: text.into(), name: name.into_owned() })
+    }
+
+    /// Converts a path that starts in the current folder to one for the manifest.
+    pub(super) fn locate(&self, path: &Path) -> io::Result<PathBuf> {
+        let absolute = path::absolute(path)?;
+        if let Ok(inside) = absolute.strip_prefix(path::absolute(&self.folder)?) {
+            return Ok(inside.to_owned());
+        }
+
+        let parts = PathBuf::from_iter(self.folder.components().filter(|part| *part != Component::CurDir));
+        let is_below = parts.components().all(|part| matches!(part, Component::Normal(_)));
+
+        // Behind a link, `..` does not lead back.
+        if !is_below || parts.ancestors().any(Path::is_symlink) {
+            return Ok(absolute);
+        }
+        // `join` keeps an absolute path.
+        Ok(PathBuf::from_iter(parts.iter().map(|_| "..")).join(path))
+    }
+}
+
+/// Accepts the names that are valid for a folder, a package, a Compose project and an image.
+fn check_name(name: &str) -> Result<(), String> {
+    let is_word =
+        |word: &str| !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
+    let is_valid = name.starts_with(char::is_alphabetic) && name.split(['-', '_']).all(is_word);
+
+    if !is_valid || name.len() > NAME_BYTES_MAX {
+        return Err(format!(
+            "it names a package and an image; use up to {NAME_BYTES_MAX} of a-z and 0-9, with a letter first and `-` or `_` \
+             between words, such as `web-shop`"
+        ));
+    }
+    if RESERVED_NAMES.contains(&name) {
+        return Err(format!("cargo or a dependency uses this name; choose another one, such as `my-{name}`"));
+    }
+    Ok(())
+}
