@@ -17,8 +17,10 @@ fn the_tests_of_the_project_pass() -> io::Result<()> {
     let postgres = TestPostgres::spawn();
 
     let mut tests = Command::new(env::current_exe()?);
-    let output =
-        tests.args(["--include-ignored", "as_child_process"]).env("DATABASE_URL", postgres.url()).output()?;
+    let output = tests
+        .args(["--include-ignored", "as_child_process"])
+        .env("DATABASE_URL", postgres.url())
+        .output()?;
 
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(report.contains("test result: ok. 3 passed"), "{report}");

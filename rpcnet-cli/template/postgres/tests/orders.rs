@@ -105,7 +105,8 @@ async fn a_worker_starts_after_the_migration_of_a_later_version() -> rpcnet::Res
     sqlx::query(later).execute(&database.pool).await?;
 
     let app = start(&cluster, &database, "second", &[]).await?;
-    let receipt = OrdersClient::new(app.client()).place(cluster.request_id(), "lamp".into()).await?;
+    let receipt =
+        OrdersClient::new(app.client()).place(cluster.request_id(), "lamp".into()).await?;
     assert_eq!(receipt.cents, 4_900);
     Ok(())
 }

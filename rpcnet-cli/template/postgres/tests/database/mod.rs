@@ -25,9 +25,10 @@ impl TestDatabase {
         );
         let (database, quoted): (String, String) = select.bind(name).fetch_one(&server).await?;
 
-        for statement in
-            [format!("DROP DATABASE IF EXISTS {quoted} WITH (FORCE)"), format!("CREATE DATABASE {quoted}")]
-        {
+        for statement in [
+            format!("DROP DATABASE IF EXISTS {quoted} WITH (FORCE)"),
+            format!("CREATE DATABASE {quoted}"),
+        ] {
             sqlx::raw_sql(AssertSqlSafe(statement)).execute(&server).await?;
         }
 
