@@ -36,8 +36,12 @@ async fn the_separate_builders_start_in_spawned_tasks() {
     tokio::spawn(server.serve());
     assert_eq!(InventoryClient::connect(address).await.unwrap().count().await.unwrap(), 3);
 
-    tokio::spawn(HttpServer::builder().bind("127.0.0.1:0")).await.unwrap().unwrap();
-    tokio::spawn(ClusterMembership::builder().bind_addr("127.0.0.1:0").join()).await.unwrap().unwrap();
+    let port = tokio::spawn(HttpServer::builder().bind("127.0.0.1:0")).await.unwrap().unwrap();
+    assert_contains(http(&port.local_addr().to_string(), "GET /livez").await, &["200"]);
+
+    let node =
+        tokio::spawn(ClusterMembership::builder().bind_addr("127.0.0.1:0").join()).await.unwrap().unwrap();
+    assert_eq!(node.members().await.len(), 1);
 }
 
 #[tokio::test]
