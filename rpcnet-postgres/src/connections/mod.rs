@@ -114,6 +114,11 @@ impl Connections {
         self.0.overdue_ended.notified().await;
     }
 
+    /// See [`Target::renew_pool`].
+    pub(crate) fn renew_pool(&self) {
+        self.0.target.renew_pool();
+    }
+
     async fn run_in(
         &self,
         lane: &Arc<Lane>,

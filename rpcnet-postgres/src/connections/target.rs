@@ -8,7 +8,7 @@ use std::{
 
 use rpcnet::workspace::StoreUrl;
 use sqlx::{
-    ConnectOptions, Executor, PgConnection, PgPool, Row,
+    ConnectOptions, Connection, Executor, PgConnection, PgPool, Row,
     postgres::{PgConnectOptions, PgPoolOptions},
 };
 
@@ -45,17 +45,28 @@ impl Target {
             Self::Hosts(hosts) => hosts,
         };
 
-        // The ping of sqlx has no timeout, and would keep a connection to a former primary.
+        // The pings of sqlx have no timeout, and would keep a connection to a former primary. sqlx always pings a released connection,
+        // but only after `after_release`. So that hook closes a silent one, which would never return to the pool.
         let pool = PgPoolOptions::new()
             .max_connections(connections_max)
             .test_before_acquire(false)
+            .after_connect(move |connection, _| Box::pin(check_for_pool(timeout, check_writable(connection))))
             .before_acquire(move |connection, _| {
-                Box::pin(async move {
-                    let checked = within(timeout, check_writable(connection)).await;
-                    checked.map(|()| true).map_err(|error| io::Error::other(error).into())
-                })
+                Box::pin(
+                    async move { check_for_pool(timeout, check_writable(connection)).await.map(|()| true) },
+                )
+            })
+            .after_release(move |connection, _| {
+                Box::pin(async move { check_for_pool(timeout, connection.ping()).await.map(|()| true) })
             });
         hosts.pool.insert(pool.connect_lazy_with(renewed(&hosts.options[0]))).clone()
+    }
+
+    /// Makes the next connection of the handlers' pool read the certificate files again. sqlx has no hook for that.
+    pub(crate) fn renew_pool(&self) {
+        if let Self::Hosts(hosts) = self {
+            hosts.renew_pool();
+        }
     }
 
     /// Opens a connection. Each host has the whole `timeout`.
@@ -90,14 +101,24 @@ impl Hosts {
         Err(DatabaseError::NoPrimary(errors))
     }
 
-    /// Also makes the pool read renewed certificates, as the connection of the store has done.
     fn set_primary(&self, index: usize) {
         self.last_primary.store(index, Ordering::Relaxed);
+        self.renew_pool();
+    }
 
+    fn renew_pool(&self) {
         if let Some(pool) = &self.pool {
-            pool.set_connect_options(renewed(&self.options[index]));
+            pool.set_connect_options(renewed(&self.options[self.last_primary.load(Ordering::Relaxed)]));
         }
     }
+}
+
+/// Runs a check of a pool's connection. After an error, sqlx closes the connection without waiting for the server.
+async fn check_for_pool<E: Into<DatabaseError>>(
+    timeout: Duration,
+    check: impl Future<Output = Result<(), E>>,
+) -> Result<(), sqlx::Error> {
+    within(timeout, check).await.map_err(|error| io::Error::other(error).into())
 }
 
 async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {

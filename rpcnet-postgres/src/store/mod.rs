@@ -143,6 +143,9 @@ impl PostgresStore {
     ///
     /// It opens up to [`connections`](PostgresSettings::connections) further connections as it needs them, and follows the store to a new
     /// primary. After [`with_pool`](Self::with_pool), it is that pool.
+    ///
+    /// Your queries have no timeout. Run them in a [step](Context::run_step_within) or with [`tokio::time::timeout`], because a database
+    /// can stop responding without closing its connections.
     pub fn pool(&self) -> &PgPool {
         &self.pool
     }
@@ -261,6 +264,7 @@ async fn clean_up_periodically(records: Weak<Records>, connections: Connections)
         // An overdue transaction can be a claim that was reported as not executed. A retry must not find it.
         let _ = tokio::time::timeout(CLEAN_UP_INTERVAL, connections.overdue_ended()).await;
         let Some(records) = records.upgrade() else { return };
+        connections.renew_pool();
 
         let result = records.clean_up().await;
         let now = tokio::time::Instant::now().into_std();

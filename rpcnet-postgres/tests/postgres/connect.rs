@@ -5,7 +5,10 @@ use std::{fs, time::Duration};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rpcnet::store::RecordStore;
 use rpcnet_cluster::lease::Leases;
-use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
+use rpcnet_postgres::{
+    PostgresLeases, PostgresSettings, PostgresStore, test_proxy::TestProxy, test_server::TestPostgres,
+};
+use tokio::time::{sleep, timeout};
 
 use crate::{bank::*, bouncer::Bouncer, log::TestLog};
 
@@ -243,6 +246,70 @@ async fn the_pool_of_the_store_connects_through_pgbouncer() {
         sqlx::raw_sql(statement).execute(store.pool()).await.unwrap();
     }
     assert_eq!(ledger(&postgres), "1 2");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_pool_of_the_store_replaces_a_connection_that_goes_silent_during_a_query() {
+    let postgres = start_postgres();
+    // The short timeout below would not suffice to create the tables on a busy machine.
+    PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
+
+    let proxy = TestProxy::start(postgres.socket(), Duration::ZERO);
+    let url = format!("postgres://postgres@{}/postgres?connections=1&timeout=8s", proxy.address());
+    let store = PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap();
+
+    let mut transaction = store.pool().begin().await.unwrap();
+    proxy.silence_open_connections();
+    let lost = sqlx::raw_sql("INSERT INTO ledger VALUES (1)").execute(&mut *transaction);
+    timeout(Duration::from_millis(50), lost).await.unwrap_err();
+    drop(transaction);
+
+    sqlx::raw_sql("INSERT INTO ledger VALUES (2)").execute(store.pool()).await.unwrap();
+    assert_eq!(ledger(&postgres), "2");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_pool_of_the_store_returns_no_new_connection_that_is_read_only() {
+    let postgres = start_postgres();
+    let store = PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
+    postgres.sql("ALTER DATABASE postgres SET default_transaction_read_only = on");
+
+    let mut acquire = std::pin::pin!(store.pool().acquire());
+    timeout(Duration::from_secs(1), &mut acquire).await.unwrap_err();
+
+    postgres.sql("BEGIN READ WRITE; ALTER DATABASE postgres RESET default_transaction_read_only; COMMIT");
+    let mut connection = acquire.await.unwrap();
+    sqlx::raw_sql("INSERT INTO ledger VALUES (1)").execute(&mut *connection).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_pool_of_a_quiet_store_reads_a_renewed_root_certificate() {
+    let mut postgres = start_postgres();
+    let roots = tempfile::NamedTempFile::new().unwrap();
+    let (port, authority) = renew_certificate(&mut postgres, "current");
+    fs::write(&roots, &authority).unwrap();
+
+    let url = format!(
+        "postgres://postgres:hunter2@localhost:{port}/postgres?sslmode=verify-full&sslrootcert={}",
+        roots.path().display()
+    );
+    let store = PostgresStore::connect(&url, patient_settings()).await.unwrap();
+    // By then, the store has opened the connections for its periodic work.
+    sleep(Duration::from_secs(3)).await;
+
+    fs::write(&roots, certificate_authority("outdated").pem()).unwrap();
+    store.pool().acquire().await.unwrap_err();
+
+    fs::write(&roots, authority).unwrap();
+    let connected = timeout(Duration::from_secs(30), async {
+        while store.pool().acquire().await.is_err() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    connected.await.unwrap();
 }
 
 /// Gives the server a certificate of a new authority. Returns the port, and the certificate of the authority.
