@@ -534,7 +534,7 @@ impl AppBuilder {
             self.store = TypedStore::default();
             tracing::warn!(
                 "`with_server` has replaced the store of RPCNET_STORE, so the settings in its URL have no effect; remove one of the \
-                 two stores. `App::postgres_store` returns that of the variable"
+                 two stores"
             );
         }
 

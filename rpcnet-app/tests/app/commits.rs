@@ -87,6 +87,7 @@ async fn a_store_in_code_causes_a_warning_only_if_the_variable_is_set() {
         let _worker = settings.bind().await.unwrap();
 
         assert_eq!(warnings.lines_with("has replaced the store").len(), count, "{url}");
+        assert_eq!(warnings.lines_with("postgres_store"), [""; 0]);
     }
 }
 
