@@ -28,6 +28,9 @@ pub enum OrderError {
     /// The card was declined.
     #[error("the card was declined")]
     Declined,
+    /// An order for another item has this id.
+    #[error("another order has this id")]
+    IdReused,
     /// A step has failed. The order stays open, and the workers run it again.
     #[error("{0}")]
     Unavailable(String),

@@ -1,10 +1,12 @@
--- The paid orders.
+-- One row per order id. An order is open until it has a charge or an error.
 CREATE TABLE orders (
-    number bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
-    -- Not unique: two callers can choose the same id.
-    request_id uuid NOT NULL,
+    id uuid PRIMARY KEY,
+    -- The token of the only request that may charge this order.
+    claimed_by uuid NOT NULL,
     item text NOT NULL,
     cents bigint NOT NULL,
-    charge uuid NOT NULL,
-    paid_at timestamptz NOT NULL DEFAULT now()
+    charge uuid,
+    -- An `OrderError` as JSON.
+    error text,
+    placed_at timestamptz NOT NULL DEFAULT now()
 );

@@ -11,6 +11,7 @@ mod payment;
 mod web;
 
 use rpcnet_app::prelude::*;
+use sqlx::PgPool;
 
 use cards::CardProvider;
 pub use web::router;
@@ -26,12 +27,25 @@ pub async fn wire_with(settings: AppBuilder, web_address: &str) -> rpcnet::Resul
     let app = access::bind(settings).await?;
     let store = app.postgres_store()?;
     let cards = CardProvider { pool: store.pool().clone() };
-
-    // During a deployment or after a rollback, the database has migrations that this version lacks.
-    sqlx::migrate!().set_ignore_missing(true).run(store.pool()).await?;
+    migrate(store.pool()).await?;
 
     let app = app.component("orders", orders::wire).await?;
     let app = app.component("payment", |app| payment::wire(app, cards)).await?;
     let app = app.component("web", |app| web::wire(app, web_address)).await?;
     Ok(app)
+}
+
+/// Applies the new migrations, in one worker at a time.
+async fn migrate(pool: &PgPool) -> rpcnet::Result<()> {
+    // The lock of sqlx belongs to a session, so PgBouncer could keep it forever.
+    let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock(1)";
+    let mut transaction = pool.begin_with(begin).await?;
+
+    // During a deployment or after a rollback, the database has migrations that this version lacks.
+    let mut migrator = sqlx::migrate!();
+    migrator.set_ignore_missing(true).set_locking(false);
+
+    // With a transaction, the future of `run` is not `Send`. sqlx has this method for that case.
+    migrator.run_direct(None, &mut *transaction, false).await?;
+    Ok(transaction.commit().await?)
 }

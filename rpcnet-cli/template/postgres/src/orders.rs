@@ -1,12 +1,20 @@
 //! The service `Orders`.
 
+use std::time::Duration;
+
 use api::{OrderError, Orders, OrdersServer, PaymentClient, Receipt};
 use rpcnet_app::prelude::*;
+use tokio::time::timeout;
 
 use crate::{
     access::{CLIENTS, WORKERS},
     catalog::price_of,
 };
+
+/// Without it, a query would wait forever for a database that has stopped responding.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Outcome = Result<Receipt, OrderError>;
 
 pub(crate) async fn wire(app: App) -> rpcnet::Result<App> {
     let payment = PaymentClient::new(app.channel());
@@ -28,20 +36,74 @@ impl Orders for OrdersService {
         let price = ctx.run_step("price", |_| price_of(&item)).await?;
         let cents = price.ok_or_else(|| ctx.final_error(OrderError::UnknownItem))?;
 
+        // RpcNet recognizes a repeat only from the same caller, and within the store's `window`.
+        // The table recognizes each one.
+        let token =
+            ctx.run_step("token", async |_| rpcnet::Result::<_>::Ok(Uuid::new_v4())).await?;
+        let claim = |_| self.claim(id, token, &item, cents);
+        if let Some(earlier) = ctx.run_step_within("claim", QUERY_TIMEOUT, claim).await? {
+            return earlier.map_err(|error| ctx.final_error(error));
+        }
+
         let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
-        let receipt = charge.ok_or_else(|| ctx.final_error(OrderError::Declined))?;
-
-        // `complete` commits the transaction together with the result, so it is written once.
-        let mut transaction = self.store.pool().begin().await.map_err(StepError::Failed)?;
-        sqlx::query("INSERT INTO orders (request_id, item, cents, charge) VALUES ($1, $2, $3, $4)")
-            .bind(id)
-            .bind(&item)
-            .bind(cents.cast_signed())
-            .bind(receipt.charge)
-            .execute(&mut *transaction)
-            .await
-            .map_err(StepError::Failed)?;
-
-        self.store.complete(&ctx, transaction, Ok(receipt)).await
+        self.finish(&ctx, id, charge.ok_or(OrderError::Declined)).await
     }
+}
+
+impl OrdersService {
+    /// Inserts the order, or returns the outcome of an earlier one with this id. Fails while that
+    /// one is open, so that the workers try again.
+    async fn claim(
+        &self,
+        id: Uuid,
+        token: Uuid,
+        item: &str,
+        cents: u64,
+    ) -> rpcnet::Result<Option<Outcome>> {
+        let insert = sqlx::query(
+            "INSERT INTO orders (id, claimed_by, item, cents) VALUES ($1, $2, $3, $4)
+             ON CONFLICT (id) DO NOTHING",
+        );
+        let insert = insert.bind(id).bind(token).bind(item).bind(cents.cast_signed());
+        insert.execute(self.store.pool()).await?;
+
+        let select = sqlx::query_as("SELECT * FROM orders WHERE id = $1").bind(id);
+        let order: Order = select.fetch_one(self.store.pool()).await?;
+
+        match (order.charge, order.error) {
+            _ if order.claimed_by == token => Ok(None),
+            _ if order.item != item => Ok(Some(Err(OrderError::IdReused))),
+            (Some(charge), _) => Ok(Some(Ok(Receipt { charge, cents: order.cents.try_into()? }))),
+            (None, Some(error)) => Ok(Some(Err(serde_json::from_str(&error)?))),
+            (None, None) => Err("an earlier request with this id is still open".into()),
+        }
+    }
+
+    /// Ends a claimed order. `complete` commits the transaction together with the result.
+    async fn finish(&self, ctx: &Context, id: Uuid, outcome: Outcome) -> Outcome {
+        let charge = outcome.as_ref().ok().map(|receipt| receipt.charge);
+        let error = outcome.as_ref().err().map(|error| serde_json::json!(error).to_string());
+
+        let write = timeout(QUERY_TIMEOUT, async {
+            // If this worker loses its connection, PostgreSQL must release the row.
+            let begin = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '10s'";
+            let mut transaction = self.store.pool().begin_with(begin).await?;
+
+            let update = sqlx::query("UPDATE orders SET charge = $2, error = $3 WHERE id = $1");
+            update.bind(id).bind(charge).bind(error).execute(&mut *transaction).await?;
+            Ok::<_, sqlx::Error>(transaction)
+        });
+        let transaction = write.await.map_err(StepError::Failed)?.map_err(StepError::Failed)?;
+
+        self.store.complete(ctx, transaction, outcome).await
+    }
+}
+
+#[derive(sqlx::FromRow)]
+struct Order {
+    claimed_by: Uuid,
+    item: String,
+    cents: i64,
+    charge: Option<Uuid>,
+    error: Option<String>,
 }

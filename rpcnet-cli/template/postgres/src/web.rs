@@ -44,20 +44,38 @@ async fn place(
     }
 }
 
-/// Only the log gets the cause of an outage, which can name internals.
+/// Only the status 503 asks for a retry. Only the log gets a cause that can name internals.
 fn describe(id: Uuid, error: &CallError<OrderError>) -> (StatusCode, String) {
-    match error {
-        CallError::App(OrderError::UnknownItem) => (StatusCode::NOT_FOUND, error.to_string()),
-        CallError::App(OrderError::Declined) => (StatusCode::PAYMENT_REQUIRED, error.to_string()),
-        _ if error.reason() == Some(Reason::RequestIdReused) => {
-            (StatusCode::CONFLICT, "another order has this id".to_owned())
-        }
-        _ if error.reason() == Some(Reason::RequestCancelled) => {
-            (StatusCode::GONE, "the order was cancelled".to_owned())
-        }
-        _ => {
-            tracing::warn!(%id, %error, "an order has no result yet");
-            (StatusCode::SERVICE_UNAVAILABLE, "no result yet; retry with the same id".to_owned())
-        }
+    let status = match error {
+        // No `_` here, so that the compiler asks for the status of each new variant.
+        CallError::App(error) => match error {
+            OrderError::UnknownItem => StatusCode::NOT_FOUND,
+            OrderError::Declined => StatusCode::PAYMENT_REQUIRED,
+            OrderError::IdReused => StatusCode::CONFLICT,
+            OrderError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        },
+        CallError::Status(status) | CallError::OutcomeUnknown(status) => match status.reason() {
+            Reason::RequestIdReused => StatusCode::CONFLICT,
+            Reason::RequestCancelled => StatusCode::GONE,
+            Reason::MessageTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Reason::AlreadyCompleted
+            | Reason::IncompatibleMethod
+            | Reason::PermissionDenied
+            | Reason::Unauthenticated
+            | Reason::UndecodableArguments
+            | Reason::UndecodableResponse
+            | Reason::Unencodable => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        },
+    };
+
+    if status.is_server_error() {
+        tracing::warn!(%id, %error, "an order has no result");
     }
+    let text = match (status, error) {
+        (StatusCode::SERVICE_UNAVAILABLE, _) => "no result yet; retry with the same id".to_owned(),
+        (_, CallError::App(error)) => error.to_string(),
+        _ => status.to_string(),
+    };
+    (status, text)
 }
