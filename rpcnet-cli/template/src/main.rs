@@ -4,10 +4,6 @@ use rpcnet_app::prelude::*;
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
-    if cfg!(all(feature = "testkit", not(debug_assertions))) {
-        eprintln!("warning: this release has test features; build it with `--no-default-features`");
-    }
-
     let components = Vec::from_iter(std::env::args().skip(1));
     if components.iter().any(|name| name.starts_with('-')) {
         return Err("pass the names of components, such as `payment`, or none to run all".into());
