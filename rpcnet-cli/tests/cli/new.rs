@@ -27,7 +27,7 @@ fn dependencies(project: &Path) -> Vec<Value> {
     let own =
         Vec::from_iter(all.filter(|other| other["name"].as_str().unwrap().starts_with("rpcnet")).cloned());
 
-    assert_eq!(own.len(), 3);
+    assert_eq!(own.len(), 4);
     own
 }
 
@@ -144,7 +144,7 @@ fn the_name_is_the_last_part_of_a_path_and_a_relative_source_still_leads_to_the_
 
 #[test]
 fn converts_the_addresses_of_git_and_pins_a_revision() {
-    let cases: [(&[&str], &str); 10] = [
+    let cases: [(&[&str], &str); 15] = [
         (&["git@git.example:org/rpcnet.git"], "ssh://git@git.example/org/rpcnet.git"),
         (&["ann@host:/srv/rpcnet.git"], "ssh://ann@host/srv/rpcnet.git"),
         (&["git.example:~/rpcnet.git"], "ssh://git.example/~/rpcnet.git"),
@@ -152,6 +152,11 @@ fn converts_the_addresses_of_git_and_pins_a_revision() {
         (&["ssh://git@host:2222/rpcnet.git"], "ssh://git@host:2222/rpcnet.git"),
         (&[" git+HTTPS://git.example/rpcnet.git\n"], URL),
         (&["http://host:3000/@org/rpcnet"], "http://host:3000/@org/rpcnet"),
+        (&["ssh://git@host:2222/~ann@corp/r.git"], "ssh://git@host:2222/~ann@corp/r.git"),
+        (&["https://gitea/team@corp/r.git"], "https://gitea/team@corp/r.git"),
+        (&["ssh://APKAEIBAERJR2EXAMPLE@git.example/r"], "ssh://APKAEIBAERJR2EXAMPLE@git.example/r"),
+        (&["myalias:org/r.git"], "ssh://myalias/org/r.git"),
+        (&["file:///srv/a@b.c/r.git"], "file:///srv/a@b.c/r.git"),
         (&[URL, "--rev", "71c31bd5"], "https://git.example/rpcnet.git?rev=71c31bd5"),
         (&[URL, "--tag", "v\"1\"}x"], "https://git.example/rpcnet.git?tag=v\"1\"}x"),
         (&[URL, "--branch", "next"], "https://git.example/rpcnet.git?branch=next"),
@@ -169,9 +174,70 @@ fn converts_the_addresses_of_git_and_pins_a_revision() {
 }
 
 #[test]
+fn a_note_explains_an_address_whose_path_loses_the_home_folder() {
+    for (address, has_note) in
+        [("ann@host:r.git", true), ("ann@host:/srv/r.git", false), ("ann@host:~/r.git", false)]
+    {
+        let folder = tempfile::tempdir().unwrap();
+        let output = new(folder.path(), &["shop", "--git", address]);
+        assert_eq!(output.expect(0, &[]).stderr.contains("home folder"), has_note, "{address}");
+    }
+}
+
+#[test]
+fn an_empty_path_is_the_current_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("shop");
+    new(repository(), &[project.to_str().unwrap(), "--path", ""]).expect(0, &[]);
+
+    for dependency in dependencies(&project) {
+        assert_eq!(Path::new(dependency["path"].as_str().unwrap()).parent().unwrap(), repository());
+    }
+}
+
+#[test]
+fn only_the_tests_of_the_project_have_test_features() {
+    for flags in [&[][..], &["--postgres"]] {
+        let folder = tempfile::tempdir().unwrap();
+        new(folder.path(), &[&["shop", "--git", URL], flags].concat()).expect(0, &[]);
+
+        let manifest = fs::read_to_string(folder.path().join("shop/Cargo.toml")).unwrap();
+        for section in manifest.split("\n[") {
+            let has_test_features = section.contains("testkit") || section.contains("test-util");
+            assert_eq!(has_test_features, section.starts_with("dev-dependencies]"), "{section}");
+        }
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn the_readme_adds_only_the_missing_keys_to_the_variables_of_compose() {
+    let readme = include_str!("../../template/README.md.in");
+    let lines = Vec::from_iter(readme.lines().filter(|line| line.contains(" .env")));
+    let script = format!("docker() {{ echo 7; }}; openssl() {{ echo new; }}\n{}", lines.join("\n"));
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(".env");
+    fs::write(&file, "POSTGRES_PASSWORD=old").unwrap();
+    for _ in 0..2 {
+        Output::of(Command::new("sh").args(["-c", &script]).current_dir(&folder)).expect(0, &[]);
+        assert_eq!(fs::read_to_string(&file).unwrap(), "POSTGRES_PASSWORD=old\nSECRETS_OWNER=7\n");
+    }
+}
+
+#[test]
 fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
     let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
-    let cases: [(&[&str], i32, &str); 15] = [
+    let cases: [(&[&str], i32, &str); 24] = [
+        (&["shop", "--git", "glpat-hunter2hunter2hunter@git.example:org/r.git"], 0, "ssh://git.example/"),
+        (&["shop", "--git", "ssh://glpat-hunter2hunter2hunter@git.example/r"], 0, "ssh://git.example/"),
+        (&["shop", "--git", "https://hunter2/@git.example/r"], 2, "credential helper"),
+        (&["shop", "--git", "https://hunter2hunter2hunter2/@host/r"], 2, "credential helper"),
+        (&["shop", "--git", "https://ann:p@hunter2.w/rd@host/r"], 2, "credential helper"),
+        (&["shop", "--git", "file:///srv/r?token=hunter2"], 0, "only file:///srv/r,"),
+        (&["shop", "--git", "oauth2:hunter2"], 2, "needs a URL"),
+        (&["shop", "https://hunter2@git.example/r"], 2, "--git"),
+        (&["shop", "https://hunter2@git.example/r", "--git", URL], 2, "one folder"),
         (&["shop", "--git", "https://hunter2@git.example/rpcnet.git"], 0, URL),
         (&["shop", "--git", "https://ann:hunter2@git.example/rpcnet.git"], 0, URL),
         (&["shop", "--git", "https://ann@x:hunter2#@git.example/rpcnet.git"], 0, URL),
@@ -242,6 +308,7 @@ fn explains_an_invalid_name_or_source() {
     {
         rejects(&[name, "--git", URL], "such as `web-shop`");
     }
+    rejects(&["..", "--git", URL], "must end with the name");
     if cfg!(unix) {
         rejects(&["a:b/shop", "--git", URL], "a folder with `:`");
     }

@@ -5,28 +5,37 @@ use rpcnet::workspace::text::{is_blank, may_be_secret, unquote};
 const FORMS: &str =
     "--git needs a URL such as `https://HOST/PATH` or `git@HOST:PATH`; for a folder, use --path";
 
-const INVALID_HOST: &str = "--git has an invalid host or port; if it has a password, remove it, and give it to a credential helper of git";
+const INVALID_HOST: &str = "--git has an invalid host or port; if it has a password, remove it, and give it to a credential helper of git; write an `@` in its path as `%40`";
+
+/// The user of SSH at AWS has 20 bytes, and a token of GitLab has 26.
+const USER_BYTES_MAX: usize = 20;
+
+const SCHEMES: [&str; 5] = ["https", "http", "ssh", "git", "file"];
 
 /// A URL that cargo accepts, and that can be published.
 pub(super) struct GitUrl {
     pub(super) text: String,
     /// Whether the address had a login or parameters, which can be a token.
     pub(super) is_shortened: bool,
+    /// Whether the address was `HOST:PATH` with a path in the home folder, which a URL starts at the root.
+    pub(super) was_relative: bool,
 }
 
 impl GitUrl {
     pub(super) fn parse(address: &str) -> Result<Self, &'static str> {
         let address = unquote(address);
-        let (scheme, rest) = match address.split_once("://") {
-            Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest.to_owned()),
-            None => ("ssh".to_owned(), convert_scp_form(address).ok_or(FORMS)?),
+        let Some((scheme, rest)) = address.split_once("://") else {
+            let (authority, path) = split_scp_form(address).ok_or(FORMS)?;
+
+            // The hosting services expect the path without a home folder.
+            let url = Self::without_secrets("ssh", &format!("{authority}/{}", path.trim_start_matches('/')))?;
+            return Ok(Self { was_relative: !path.starts_with(['/', '~']), ..url });
         };
 
         // Cargo.lock and pip write the prefix.
-        match scheme.trim_start_matches("git+") {
+        match scheme.to_ascii_lowercase().trim_start_matches("git+") {
             _ if rest.is_empty() => Err(FORMS),
-            "file" => Ok(Self { text: format!("file://{rest}"), is_shortened: false }),
-            scheme @ ("https" | "http" | "ssh" | "git") => Self::without_secrets(scheme, &rest),
+            scheme if SCHEMES.contains(&scheme) => Self::without_secrets(scheme, rest),
             _ => Err(FORMS),
         }
     }
@@ -41,31 +50,53 @@ impl GitUrl {
         let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = path.split(['?', '#']).next().unwrap_or_default();
 
-        // A `/` in a login ends the authority early, and its rest looks like a path.
-        let is_plain_domain = host.contains('.') && !host.contains(':');
-        let has_split_login = !is_plain_domain && path.replace("/@", "").contains('@');
-        if !is_host_and_port(host) || has_split_login {
+        if scheme != "file" && (!is_host_and_port(host) || has_split_login(login, host, path)) {
             return Err(INVALID_HOST);
         }
 
         // Only SSH needs the user. With HTTP, a token can take its place.
         let user = login.split(':').next().unwrap_or_default();
-        let keeps_user = scheme == "ssh" && !user.is_empty() && !may_be_secret(user);
+        let keeps_user = scheme == "ssh" && !user.is_empty() && !may_be_token(user);
         let public = if keeps_user { format!("{user}@{host}{path}") } else { format!("{host}{path}") };
 
-        Ok(Self { is_shortened: public != rest, text: format!("{scheme}://{public}") })
+        Ok(Self { is_shortened: public != rest, text: format!("{scheme}://{public}"), was_relative: false })
     }
 }
 
-/// Converts `USER@HOST:PATH` to `USER@HOST/PATH`, as the hosting services expect it.
-fn convert_scp_form(address: &str) -> Option<String> {
+/// Returns whether a `/` in a login seems to have ended the authority early, so that its rest looks like a host and a path.
+fn has_split_login(login: &str, host: &str, path: &str) -> bool {
+    let Some((before, after)) = path.rsplit_once('@') else { return false };
+    if login.contains(':') {
+        return true;
+    }
+
+    // A real path can have an `@` too, as in `/@org/` or `/~ann@corp/`.
+    let is_plain_domain = host.contains('.') && !host.contains(':');
+    if is_plain_domain || before.starts_with("/~") {
+        return false;
+    }
+
+    let is_domain_next = after.split_once('/').is_some_and(|(next, _)| next.contains('.'));
+    let has_token = before.split('/').chain(host.split(['.', ':'])).any(may_be_token);
+    is_domain_next || has_token || host.contains(char::is_uppercase)
+}
+
+fn may_be_token(name: &str) -> bool {
+    let is_mail_address = name.contains('@') || name.contains("%40");
+    may_be_secret(name) || (name.len() > USER_BYTES_MAX && !is_mail_address)
+}
+
+/// Splits `USER@HOST:PATH` or `ALIAS:PATH` at the colon.
+fn split_scp_form(address: &str) -> Option<(&str, &str)> {
     let host_end = address.find("]:").map_or_else(|| address.find(':'), |bracket| Some(bracket + 1))?;
     let (authority, path) = (&address[..host_end], &address[host_end + 1..]);
 
-    // Otherwise it is a folder, a mistyped scheme, or a login with a password.
-    let is_remote = authority.contains(['@', '.']) && !authority.contains(['/', '\\']);
-    (is_remote && !path.is_empty() && !path.contains('@'))
-        .then(|| format!("{authority}/{}", path.trim_start_matches('/')))
+    // Otherwise it is a folder, a drive, a mistyped scheme, or a login with a password.
+    let is_scheme = SCHEMES.contains(&authority.to_ascii_lowercase().as_str());
+    let is_alias = authority.len() > 1 && !is_scheme && (path.contains('/') || path.ends_with(".git"));
+    let is_remote = (is_alias || authority.contains(['@', '.'])) && !authority.contains(['/', '\\']);
+
+    (is_remote && !path.is_empty() && !path.contains('@')).then_some((authority, path))
 }
 
 fn is_host_and_port(text: &str) -> bool {

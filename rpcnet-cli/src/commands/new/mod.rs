@@ -33,6 +33,8 @@ pub(super) fn command() -> Command {
         .about("Writes a project with two services, their tests and their containers")
         .after_help(EXAMPLES)
         .arg(arg!(<NAME> "The folder of the project. Its last part is the name of the package"))
+        // The error of clap would quote a further argument, which can be a URL with a token.
+        .arg(arg!([SURPLUS] ...).hide(true))
         .arg(arg!(--postgres "Adds tables with migrations, and a web front. The project then needs PostgreSQL"))
         .arg(arg!(--git <URL> "The git repository of RpcNet"))
         .arg(arg!(--rev <COMMIT> "Pins a commit of that repository"))
@@ -44,6 +46,10 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+    if arguments.contains_id("SURPLUS") {
+        return Err("the command takes one folder; pass a URL with --git".into());
+    }
+
     let typed_folder = value(arguments, "NAME").expect("clap requires the name");
     let project = Project::parse(typed_folder)?;
     let source = Source::new(arguments, &project)?;

@@ -1,11 +1,13 @@
 //! The folder and the name of a new project.
 
 use std::{
+    ffi::OsStr,
     io,
     path::{self, Component, Path, PathBuf},
 };
 
-/// The folders beside a program in cargo's build folder, and the dependencies of the project.
+/// The folders beside a program in cargo's build folder, and the packages that it needs most. Each other name compiles, also that of a
+/// dependency, because the library is always `services`.
 const RESERVED_NAMES: [&str; 8] =
     ["build", "deps", "examples", "incremental", "rpcnet", "rpcnet-app", "serde", "tokio"];
 
@@ -26,7 +28,9 @@ impl Project {
         }
 
         let absolute = path::absolute(text).unwrap_or_default();
-        let name = absolute.file_name().unwrap_or_default().to_string_lossy();
+        let Some(name) = absolute.file_name().map(OsStr::to_string_lossy) else {
+            return Err("the path must end with the name of the project, such as `web-shop`".into());
+        };
 
         check_name(&name).map_err(|problem| format!("invalid name `{name}`: {problem}"))?;
         Ok(Self { folder: text.into(), name: name.into_owned() })
@@ -34,7 +38,8 @@ impl Project {
 
     /// Converts a path that starts in the current folder to one for the manifest.
     pub(super) fn locate(&self, path: &Path) -> io::Result<PathBuf> {
-        let absolute = path::absolute(path)?;
+        // `absolute` rejects an empty path.
+        let absolute = path::absolute(Path::new(".").join(path))?;
         if let Ok(inside) = absolute.strip_prefix(path::absolute(&self.folder)?) {
             return Ok(inside.to_owned());
         }

@@ -77,6 +77,16 @@ impl Source {
             ));
         }
 
+        if let Self::Git { url, .. } = self
+            && url.was_relative
+        {
+            output::note(format_args!(
+                "Cargo.toml has {}, as hosting services expect it; on a plain SSH server, add `/~` before a path in the home folder; \
+                 for an alias of SSH, set CARGO_NET_GIT_FETCH_WITH_CLI=true",
+                url.text
+            ));
+        }
+
         if !matches!(self, Self::Git { url, .. } if url.works_in_container()) {
             output::note(
                 "the build of a container has neither your folders nor your SSH keys; for it, put an HTTPS URL into Cargo.toml",
