@@ -75,6 +75,7 @@ fn a_path_selects_the_stages_of_its_longest_entry_and_of_its_kind() {
         ("rpcnet/src/codecs.rs", "", "attacks counts processes"),
         ("rpcnet-cli/src/two words.rs", "", "callers operations"),
         ("rpcnet-cli/template/README.md", "", "template"),
+        ("rpcnet-cli/src/commands/new/mod.rs", "", "template"),
         ("tests/processes/src/bin/rotate/main.rs", "", "processes"),
         ("tests/processes/src/bin/netns/main.rs", "", ""),
         ("Cargo.toml", "", "features"),
