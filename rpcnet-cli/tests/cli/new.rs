@@ -144,7 +144,10 @@ fn the_name_is_the_last_part_of_a_path_and_a_relative_source_still_leads_to_the_
 
 #[test]
 fn converts_the_addresses_of_git_and_pins_a_revision() {
-    let cases: [(&[&str], &str); 15] = [
+    let cases: [(&[&str], &str); 18] = [
+        (&["ssh://git@host:2222/home/ann@corp.com/r.git"], "ssh://git@host:2222/home/ann@corp.com/r.git"),
+        (&["http://host:3000/@my.org/rpcnet"], "http://host:3000/@my.org/rpcnet"),
+        (&["ssh://deploy-service-account@host/r"], "ssh://deploy-service-account@host/r"),
         (&["git@git.example:org/rpcnet.git"], "ssh://git@git.example/org/rpcnet.git"),
         (&["ann@host:/srv/rpcnet.git"], "ssh://ann@host/srv/rpcnet.git"),
         (&["git.example:~/rpcnet.git"], "ssh://git.example/~/rpcnet.git"),
@@ -228,7 +231,14 @@ fn the_readme_adds_only_the_missing_keys_to_the_variables_of_compose() {
 #[test]
 fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
     let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
-    let cases: [(&[&str], i32, &str); 24] = [
+    let cases: [(&[&str], i32, &str); 27] = [
+        (&["shop", "--git", "https://ann:123/hunter2@gitea/r.git"], 2, "credential helper"),
+        (&["shop", "--git", "https://ann:/hunter2@gitea/r"], 2, "credential helper"),
+        (
+            &["shop", "--git", "https://glpat-hunter2hunter2hunter.01.x/@git.example/r"],
+            2,
+            "credential helper",
+        ),
         (&["shop", "--git", "glpat-hunter2hunter2hunter@git.example:org/r.git"], 0, "ssh://git.example/"),
         (&["shop", "--git", "ssh://glpat-hunter2hunter2hunter@git.example/r"], 0, "ssh://git.example/"),
         (&["shop", "--git", "https://hunter2/@git.example/r"], 2, "credential helper"),

@@ -50,7 +50,10 @@ impl GitUrl {
         let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = path.split(['?', '#']).next().unwrap_or_default();
 
-        if scheme != "file" && (!is_host_and_port(host) || has_split_login(login, host, path)) {
+        // The login of SSH is complete with its user, so a further `@` belongs to the path.
+        let has_ssh_user = scheme == "ssh" && !login.is_empty() && !login.contains(':');
+        let is_split = !has_ssh_user && has_split_login(login, host, path);
+        if scheme != "file" && (!is_host_and_port(host) || is_split) {
             return Err(INVALID_HOST);
         }
 
@@ -66,7 +69,7 @@ impl GitUrl {
 /// Returns whether a `/` in a login seems to have ended the authority early, so that its rest looks like a host and a path.
 fn has_split_login(login: &str, host: &str, path: &str) -> bool {
     let Some((before, after)) = path.rsplit_once('@') else { return false };
-    if login.contains(':') {
+    if login.contains(':') || host.split(['.', ':']).any(may_be_token) {
         return true;
     }
 
@@ -76,14 +79,21 @@ fn has_split_login(login: &str, host: &str, path: &str) -> bool {
         return false;
     }
 
+    let has_token = before.split('/').any(may_be_token);
+    if host.contains(':') {
+        // `USER:123/abc@HOST` looks like a host with a port.
+        return has_token || !before.ends_with('/');
+    }
+
     let is_domain_next = after.split_once('/').is_some_and(|(next, _)| next.contains('.'));
-    let has_token = before.split('/').chain(host.split(['.', ':'])).any(may_be_token);
     is_domain_next || has_token || host.contains(char::is_uppercase)
 }
 
 fn may_be_token(name: &str) -> bool {
     let is_mail_address = name.contains('@') || name.contains("%40");
-    may_be_secret(name) || (name.len() > USER_BYTES_MAX && !is_mail_address)
+    let is_words = !name.contains(|character: char| character.is_ascii_digit() || character.is_uppercase());
+
+    may_be_secret(name) || (name.len() > USER_BYTES_MAX && !is_mail_address && !is_words)
 }
 
 /// Splits `USER@HOST:PATH` or `ALIAS:PATH` at the colon.
