@@ -31,6 +31,9 @@ pub enum OrderError {
     /// An order for another item has this id.
     #[error("another order has this id")]
     IdReused,
+    /// An operator has cancelled the order.
+    #[error("the order was cancelled")]
+    Cancelled,
     /// A step has failed. The order stays open, and the workers run it again.
     #[error("{0}")]
     Unavailable(String),

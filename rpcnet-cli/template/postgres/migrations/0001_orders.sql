@@ -4,8 +4,8 @@ CREATE TABLE orders (
     -- The token of the only request that may charge this order.
     claimed_by uuid NOT NULL,
     item text NOT NULL,
-    cents bigint NOT NULL,
     charge uuid,
+    cents bigint,
     -- An `OrderError` as JSON.
     error text,
     placed_at timestamptz NOT NULL DEFAULT now()

@@ -14,6 +14,13 @@ use crate::{
 /// Without it, a query would wait forever for a database that has stopped responding.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// PostgreSQL must also give up. It would otherwise keep the locks and the connection of a worker
+/// that has stopped waiting.
+const BEGIN: &str = "BEGIN; SET LOCAL statement_timeout = '9s';
+    SET LOCAL idle_in_transaction_session_timeout = '10s'";
+
+const ITEM_BYTES_MAX: usize = 200;
+
 type Outcome = Result<Receipt, OrderError>;
 
 pub(crate) async fn wire(app: App) -> rpcnet::Result<App> {
@@ -33,17 +40,24 @@ impl Orders for OrdersService {
     // After a crash or a `?`, a worker runs this again, and each finished step returns its stored
     // value. So put each effect, and each value that can change, into a step, and keep its name.
     async fn place(&self, ctx: Context, id: Uuid, item: String) -> Result<Receipt, OrderError> {
-        let price = ctx.run_step("price", |_| price_of(&item)).await?;
-        let cents = price.ok_or_else(|| ctx.final_error(OrderError::UnknownItem))?;
+        // PostgreSQL rejects a NUL in a text, so the step `claim` would never succeed.
+        if item.len() > ITEM_BYTES_MAX || item.contains('\0') {
+            return Err(ctx.final_error(OrderError::UnknownItem));
+        }
 
         // RpcNet recognizes a repeat only from the same caller, and within the store's `window`.
         // The table recognizes each one.
         let token =
             ctx.run_step("token", async |_| rpcnet::Result::<_>::Ok(Uuid::new_v4())).await?;
-        let claim = |_| self.claim(id, token, &item, cents);
+        let claim = |_| self.claim(id, token, &item);
         if let Some(earlier) = ctx.run_step_within("claim", QUERY_TIMEOUT, claim).await? {
             return earlier.map_err(|error| ctx.final_error(error));
         }
+
+        // From here on, end the order only through `finish`: other requests wait for its row.
+        let Some(cents) = ctx.run_step("price", |_| price_of(&item)).await? else {
+            return self.finish(&ctx, id, Err(OrderError::UnknownItem)).await;
+        };
 
         let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
         self.finish(&ctx, id, charge.ok_or(OrderError::Declined)).await
@@ -53,27 +67,24 @@ impl Orders for OrdersService {
 impl OrdersService {
     /// Inserts the order, or returns the outcome of an earlier one with this id. Fails while that
     /// one is open, so that the workers try again.
-    async fn claim(
-        &self,
-        id: Uuid,
-        token: Uuid,
-        item: &str,
-        cents: u64,
-    ) -> rpcnet::Result<Option<Outcome>> {
+    async fn claim(&self, id: Uuid, token: Uuid, item: &str) -> rpcnet::Result<Option<Outcome>> {
+        let mut transaction = self.store.pool().begin_with(BEGIN).await?;
         let insert = sqlx::query(
-            "INSERT INTO orders (id, claimed_by, item, cents) VALUES ($1, $2, $3, $4)
+            "INSERT INTO orders (id, claimed_by, item) VALUES ($1, $2, $3)
              ON CONFLICT (id) DO NOTHING",
         );
-        let insert = insert.bind(id).bind(token).bind(item).bind(cents.cast_signed());
-        insert.execute(self.store.pool()).await?;
+        insert.bind(id).bind(token).bind(item).execute(&mut *transaction).await?;
 
         let select = sqlx::query_as("SELECT * FROM orders WHERE id = $1").bind(id);
-        let order: Order = select.fetch_one(self.store.pool()).await?;
+        let order: Order = select.fetch_one(&mut *transaction).await?;
+        transaction.commit().await?;
 
-        match (order.charge, order.error) {
+        match (order.charge.zip(order.cents), order.error) {
             _ if order.claimed_by == token => Ok(None),
             _ if order.item != item => Ok(Some(Err(OrderError::IdReused))),
-            (Some(charge), _) => Ok(Some(Ok(Receipt { charge, cents: order.cents.try_into()? }))),
+            (Some((charge, cents)), _) => {
+                Ok(Some(Ok(Receipt { charge, cents: cents.try_into()? })))
+            }
             (None, Some(error)) => Ok(Some(Err(serde_json::from_str(&error)?))),
             (None, None) => Err("an earlier request with this id is still open".into()),
         }
@@ -82,15 +93,15 @@ impl OrdersService {
     /// Ends a claimed order. `complete` commits the transaction together with the result.
     async fn finish(&self, ctx: &Context, id: Uuid, outcome: Outcome) -> Outcome {
         let charge = outcome.as_ref().ok().map(|receipt| receipt.charge);
+        let cents = outcome.as_ref().ok().map(|receipt| receipt.cents.cast_signed());
         let error = outcome.as_ref().err().map(|error| serde_json::json!(error).to_string());
 
         let write = timeout(QUERY_TIMEOUT, async {
-            // If this worker loses its connection, PostgreSQL must release the row.
-            let begin = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '10s'";
-            let mut transaction = self.store.pool().begin_with(begin).await?;
+            let mut transaction = self.store.pool().begin_with(BEGIN).await?;
 
-            let update = sqlx::query("UPDATE orders SET charge = $2, error = $3 WHERE id = $1");
-            update.bind(id).bind(charge).bind(error).execute(&mut *transaction).await?;
+            let update = "UPDATE orders SET charge = $2, cents = $3, error = $4 WHERE id = $1";
+            let update = sqlx::query(update).bind(id).bind(charge).bind(cents).bind(error);
+            update.execute(&mut *transaction).await?;
             Ok::<_, sqlx::Error>(transaction)
         });
         let transaction = write.await.map_err(StepError::Failed)?.map_err(StepError::Failed)?;
@@ -103,7 +114,7 @@ impl OrdersService {
 struct Order {
     claimed_by: Uuid,
     item: String,
-    cents: i64,
     charge: Option<Uuid>,
+    cents: Option<i64>,
     error: Option<String>,
 }

@@ -38,6 +38,10 @@ async fn place(
     Path(id): Path<Uuid>,
     Json(order): Json<NewOrder>,
 ) -> Response {
+    if id.is_nil() || id.is_max() {
+        return (StatusCode::BAD_REQUEST, "the id must be a random UUID").into_response();
+    }
+
     match orders.place(id, order.item).await {
         Ok(receipt) => Json(receipt).into_response(),
         Err(error) => describe(id, &error).into_response(),
@@ -52,6 +56,7 @@ fn describe(id: Uuid, error: &CallError<OrderError>) -> (StatusCode, String) {
             OrderError::UnknownItem => StatusCode::NOT_FOUND,
             OrderError::Declined => StatusCode::PAYMENT_REQUIRED,
             OrderError::IdReused => StatusCode::CONFLICT,
+            OrderError::Cancelled => StatusCode::GONE,
             OrderError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         },
         CallError::Status(status) | CallError::OutcomeUnknown(status) => match status.reason() {
@@ -59,12 +64,11 @@ fn describe(id: Uuid, error: &CallError<OrderError>) -> (StatusCode, String) {
             Reason::RequestCancelled => StatusCode::GONE,
             Reason::MessageTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Reason::AlreadyCompleted
-            | Reason::IncompatibleMethod
             | Reason::PermissionDenied
             | Reason::Unauthenticated
             | Reason::UndecodableArguments
-            | Reason::UndecodableResponse
             | Reason::Unencodable => StatusCode::INTERNAL_SERVER_ERROR,
+            // Outages, and versions that differ during a deployment.
             _ => StatusCode::SERVICE_UNAVAILABLE,
         },
     };

@@ -82,6 +82,8 @@ async fn a_retried_or_refused_order_charges_nothing() -> rpcnet::Result<()> {
         (id, "piano", 409),
         (cluster.request_id(), "piano", 402),
         (cluster.request_id(), "moon", 404),
+        (cluster.request_id(), r"lamp\u0000", 404),
+        (Uuid::nil(), "lamp", 400),
         (cluster.request_id(), huge.as_str(), 413),
     ] {
         let request = Request::put(format!("/orders/{id}"));
@@ -123,15 +125,26 @@ async fn an_id_is_charged_once_for_all_callers_and_after_the_window() -> rpcnet:
     assert_eq!(second.place(id, "lamp".into()).await?, receipt);
     assert_eq!(database.count("simulated_charges").await?, 1);
 
+    // The row of an order that an operator has cancelled.
+    let cancelled = cluster.request_id();
+    let insert = r#"INSERT INTO orders (id, claimed_by, item, error)
+        VALUES ($1, $1, 'piano', '"Cancelled"')"#;
+    sqlx::query(insert).bind(cancelled).execute(&database.pool).await?;
+
     let third = connect("third").await?;
     for (orders, id, expected) in [
         (&first, declined, OrderError::Declined),
         (&second, declined, OrderError::Declined),
         (&third, id, OrderError::IdReused),
+        (&third, cancelled, OrderError::Cancelled),
     ] {
         let result = orders.place(id, "piano".into()).await;
         assert!(matches!(&result, Err(CallError::App(error)) if *error == expected), "{result:?}");
     }
+
+    // The receipt outlasts the item's place in the catalog.
+    let rename = sqlx::query("UPDATE orders SET item = 'sold out' WHERE id = $1");
+    rename.bind(id).execute(&database.pool).await?;
 
     // As after the window: neither the store nor the provider has the id.
     sqlx::query("DELETE FROM simulated_charges").execute(&database.pool).await?;
@@ -140,7 +153,7 @@ async fn an_id_is_charged_once_for_all_callers_and_after_the_window() -> rpcnet:
     let app = later.app("all").identity(WORKER).var("RPCNET_STORE", store_url);
     let app = app.start(|settings| services::wire_with(settings, "127.0.0.1:0")).await?;
 
-    assert_eq!(OrdersClient::new(app.client()).place(id, "lamp".into()).await?, receipt);
+    assert_eq!(OrdersClient::new(app.client()).place(id, "sold out".into()).await?, receipt);
     assert_eq!(database.count("simulated_charges").await?, 0);
     database.remove().await
 }
@@ -155,7 +168,8 @@ async fn an_order_runs_again_if_its_last_write_gets_no_response() -> rpcnet::Res
     let id = cluster.request_id();
     tokio::spawn(async move { orders.place(id, "lamp".into()).await });
 
-    database.wait_for(PAUSED, 2).await?; // the writes of two runs
+    database.wait_for("pauses WHERE last_value >= 2", 1).await?; // the writes of two runs
+    assert!(database.count(PAUSED).await? <= 1, "the first write still has a connection");
     pause.rollback().await?;
 
     database.wait_for(PAID, 1).await?;

@@ -45,11 +45,13 @@ impl TestDatabase {
     }
 
     /// Pauses writes such as `INSERT ON orders` until the returned transaction ends. They then
-    /// continue, even if their worker has crashed.
+    /// continue, even if their worker has crashed. The sequence `pauses` counts them.
     pub(super) async fn pause(&self, writes: &str) -> rpcnet::Result<PgTransaction<'static>> {
         let trigger = format!(
-            "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
-                 AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(2); RETURN NULL; END';
+            "CREATE SEQUENCE pauses;
+             CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                 PERFORM nextval('pauses'); PERFORM pg_advisory_xact_lock_shared(2); RETURN NULL;
+             END $$;
              CREATE TRIGGER pause BEFORE {writes} EXECUTE FUNCTION pause()"
         );
         sqlx::raw_sql(AssertSqlSafe(trigger)).execute(&self.pool).await?;
