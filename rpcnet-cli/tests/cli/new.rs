@@ -231,7 +231,9 @@ fn the_readme_adds_only_the_missing_keys_to_the_variables_of_compose() {
 #[test]
 fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
     let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
-    let cases: [(&[&str], i32, &str); 27] = [
+    let cases: [(&[&str], i32, &str); 29] = [
+        (&["shop", "--git", "https://ann:123/hunter2/@git.example/r"], 2, "credential helper"),
+        (&["shop", "--git", "ssh://ann@corp.com:123/hunter2@git.example/r"], 2, "credential helper"),
         (&["shop", "--git", "https://ann:123/hunter2@gitea/r.git"], 2, "credential helper"),
         (&["shop", "--git", "https://ann:/hunter2@gitea/r"], 2, "credential helper"),
         (

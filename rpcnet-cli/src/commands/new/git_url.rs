@@ -50,9 +50,8 @@ impl GitUrl {
         let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = path.split(['?', '#']).next().unwrap_or_default();
 
-        // The login of SSH is complete with its user, so a further `@` belongs to the path.
-        let has_ssh_user = scheme == "ssh" && !login.is_empty() && !login.contains(':');
-        let is_split = !has_ssh_user && has_split_login(login, host, path);
+        // The user of the hosting services has no password, so a further `@` belongs to the path.
+        let is_split = login != "git" && has_split_login(login, host, path);
         if scheme != "file" && (!is_host_and_port(host) || is_split) {
             return Err(INVALID_HOST);
         }
@@ -79,13 +78,13 @@ fn has_split_login(login: &str, host: &str, path: &str) -> bool {
         return false;
     }
 
-    let has_token = before.split('/').any(may_be_token);
     if host.contains(':') {
         // `USER:123/abc@HOST` looks like a host with a port.
-        return has_token || !before.ends_with('/');
+        return before != "/" || host.ends_with(':');
     }
 
     let is_domain_next = after.split_once('/').is_some_and(|(next, _)| next.contains('.'));
+    let has_token = before.split('/').any(may_be_token);
     is_domain_next || has_token || host.contains(char::is_uppercase)
 }
 

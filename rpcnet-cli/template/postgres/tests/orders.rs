@@ -160,7 +160,7 @@ async fn an_id_is_charged_once_for_all_callers_and_after_the_window() -> rpcnet:
 
 #[tokio::test]
 #[cfg_attr(not(has_database), ignore = "needs DATABASE_URL")]
-async fn an_order_runs_again_if_its_last_write_gets_no_response() -> rpcnet::Result<()> {
+async fn an_order_runs_again_if_its_last_write_waits_too_long() -> rpcnet::Result<()> {
     let (cluster, database) = (TestCluster::new(1), TestDatabase::create().await?);
     let orders = OrdersClient::new(start(&cluster, &database, "all", &[]).await?.client());
 
@@ -169,7 +169,7 @@ async fn an_order_runs_again_if_its_last_write_gets_no_response() -> rpcnet::Res
     tokio::spawn(async move { orders.place(id, "lamp".into()).await });
 
     database.wait_for("pauses WHERE last_value >= 2", 1).await?; // the writes of two runs
-    assert!(database.count(PAUSED).await? <= 1, "the first write still has a connection");
+    database.wait_for(PAUSED, 1).await?; // PostgreSQL has ended the first one
     pause.rollback().await?;
 
     database.wait_for(PAID, 1).await?;
