@@ -78,6 +78,7 @@ fn describe(id: Uuid, error: &CallError<OrderError>) -> (StatusCode, String) {
     }
     let text = match (status, error) {
         (StatusCode::SERVICE_UNAVAILABLE, _) => "no result yet; retry with the same id".to_owned(),
+        (StatusCode::GONE, _) => OrderError::Cancelled.to_string(),
         (_, CallError::App(error)) => error.to_string(),
         _ => status.to_string(),
     };
