@@ -45,8 +45,8 @@ impl Target {
             Self::Hosts(hosts) => hosts,
         };
 
-        // The pings of sqlx have no timeout, and would keep a connection to a former primary. sqlx always pings a released connection,
-        // but only after `after_release`. So that hook closes a silent one, which would never return to the pool.
+        // If the primary goes silent, sqlx waits forever for its own pings, and the pool loses those connections. These hooks have a
+        // timeout. sqlx still pings each released connection, but `after_release` runs first and closes a silent one.
         let pool = PgPoolOptions::new()
             .max_connections(connections_max)
             .test_before_acquire(false)

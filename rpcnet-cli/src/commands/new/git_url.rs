@@ -50,7 +50,7 @@ impl GitUrl {
         let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = path.split(['?', '#']).next().unwrap_or_default();
 
-        // The user of the hosting services has no password, so a further `@` belongs to the path.
+        // Hosting services use the login `git` without a password. After it, a further `@` belongs to the path.
         let is_split = login != "git" && has_split_login(login, host, path);
         if scheme != "file" && (!is_host_and_port(host) || is_split) {
             return Err(INVALID_HOST);

@@ -78,7 +78,8 @@ impl<'v> Numbers<'v> {
     }
 }
 
-/// Returns false if `T` is none of the three lists. In a `const` condition, this keeps [`Numbers::of`] from being compiled for `T`.
+/// Returns whether `T` has the size of a `Vec` and a destructor. Other types cannot be lists of numbers, so a `const` condition with this
+/// function compiles [`Numbers::of`] for few types.
 pub(in crate::codec) const fn may_be_numbers<T>() -> bool {
     size_of::<T>() == size_of::<Vec<u8>>() && std::mem::needs_drop::<T>()
 }
