@@ -6,17 +6,23 @@
 //!
 //! A member thus keeps its address while it responds there. Otherwise two processes with copies of one state file would replace
 //! each other once per second, and a faulty node could take the address of another one.
+//!
+//! A silent address proves nothing: the process may be paused. The record is then accepted after the member has failed, or if a second
+//! member, the *witness*, has accepted it. Failure detection alone is not enough, because such a member probes the new process. It
+//! never confirms a suspicion of the old one, and as a helper it reports that the member responds.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Instant;
 
+use fastrand::Rng;
 use tracing::{debug, warn};
 
 use super::{Admission, Decision};
 use crate::base::{Generation, NodeId};
 use crate::membership::StreamFailure;
 use crate::membership::limits::{
-    ADDRESS_CHECKS_MAX, CLOCK_GENERATION_MAX, GENERATION_STEP_MAX, REJECTED_CLAIM_TTL,
+    ADDRESS_CHECKS_MAX, CLOCK_GENERATION_MAX, GENERATION_STEP_MAX, RECENTLY_HEARD_WITHIN, REJECTED_CLAIM_TTL,
 };
 use crate::membership::message::{JoinRejection, PeerRequest, PeerResponse, Request, RequestPurpose};
 use crate::membership::table::{EncodedRecord, Member, MemberTable, MemberUpdate, Observation, UpdateSource};
@@ -28,9 +34,19 @@ const UNKNOWN_GENERATION: Generation = Generation(CLOCK_GENERATION_MAX + 63 * GE
 /// The records that wait for the response of a known address.
 #[derive(Debug, Default)]
 pub(super) struct AddressClaims {
-    pending: BTreeMap<NodeId, EncodedRecord>,
+    pending: BTreeMap<NodeId, PendingClaim>,
     rejected: u64,
 }
+
+#[derive(Debug)]
+struct PendingClaim {
+    record: EncodedRecord,
+    /// The member that is asked, once the known address has been silent.
+    witness: Option<NodeId>,
+}
+
+/// The response to a check with the id of its sender, or the reason why there is none.
+pub(crate) type CheckResult = Result<(NodeId, PeerResponse), StreamFailure>;
 
 impl AddressClaims {
     /// Checks an update about another member. If it moves a visible member, this starts a check of the known address.
@@ -105,8 +121,8 @@ impl AddressClaims {
         claim: &EncodedRecord,
     ) -> Option<Decision> {
         if let Some(pending) = self.pending.get_mut(&claim.id) {
-            if claim.generation > pending.generation {
-                *pending = claim.clone();
+            if claim.generation > pending.record.generation {
+                pending.record = claim.clone();
             }
             return None;
         }
@@ -117,30 +133,37 @@ impl AddressClaims {
 
         let known = member.addr();
         debug!(node = ?table.local_id(), member = ?claim.id, %known, claimed = %claim.profile.addr, "checking known address");
-        self.pending.insert(claim.id, claim.clone());
-
-        // The wrong hash makes the member send the bucket that contains its record.
-        let mut bucket_hashes = Box::new(*table.bucket_hashes());
-        bucket_hashes[claim.bucket()] ^= 1;
-        let purpose = RequestPurpose::AddressCheck { member: claim.id };
-        Some(Decision::Check(Request { to: known, message: PeerRequest::Sync { bucket_hashes }, purpose }))
+        self.pending.insert(claim.id, PendingClaim { record: claim.clone(), witness: None });
+        Some(request_record(table, claim, known))
     }
 
     pub(super) fn cancel_check(&mut self, id: NodeId) {
         self.pending.remove(&id);
     }
 
-    /// Accepts or rejects the waiting record of a member after its known address has responded or failed.
+    /// Accepts or rejects the waiting record of a member, or continues its check with a witness.
     pub(super) fn finish_check(
         &mut self,
+        now: Instant,
         table: &MemberTable,
         id: NodeId,
-        result: Result<(NodeId, PeerResponse), StreamFailure>,
+        result: CheckResult,
+        is_responsive: impl Fn(NodeId) -> bool,
+        rng: &mut Rng,
     ) -> Vec<Decision> {
-        let Some(claim) = self.pending.remove(&id) else { return Vec::new() };
+        let Some(PendingClaim { record: claim, witness }) = self.pending.remove(&id) else {
+            return Vec::new();
+        };
         let Some(member) = table.get(id) else { return Vec::new() };
-        let mut decisions = vec![Decision::Observe(id, Observation::AddressChecked)];
+        let is_newer = claim.generation > member.record.generation;
+        let may_have_moved = is_newer && !was_heard_recently(now, member);
 
+        if let Some(witness) = witness {
+            let is_accepted = may_have_moved && is_confirmed(&claim, witness, &result);
+            return Vec::from_iter(is_accepted.then(|| accept(claim)));
+        }
+
+        let mut decisions = vec![Decision::Observe(id, Observation::AddressChecked)];
         let is_gone = match &result {
             Ok((sender, _)) => *sender != id,
             Err(failure) => *failure == StreamFailure::Refused,
@@ -149,13 +172,27 @@ impl AddressClaims {
             Ok((_, PeerResponse::Page(page))) if !is_gone => {
                 decisions.extend(self.accept_own_record(table, &claim, &page.updates));
             }
-            _ if is_gone && claim.generation > member.record.generation => {
-                decisions.push(Decision::Merge(MemberUpdate::Full(claim), UpdateSource::Gossip));
-            }
-            // The process may be paused. The next sync repeats the claim, which is accepted after the member has failed.
+            _ if is_gone && is_newer => decisions.push(accept(claim)),
+            Err(_) if may_have_moved => decisions.extend(self.ask_witness(table, claim, is_responsive, rng)),
             _ => debug!(node = ?table.local_id(), member = ?id, "claim dropped"),
         }
         decisions
+    }
+
+    /// Requests the member's record from a random other member. If that fails, the next sync repeats the claim.
+    fn ask_witness(
+        &mut self,
+        table: &MemberTable,
+        claim: EncodedRecord,
+        is_responsive: impl Fn(NodeId) -> bool,
+        rng: &mut Rng,
+    ) -> Option<Decision> {
+        let witness = table.random_peers(1, rng, |id| id != claim.id && is_responsive(id)).pop()?;
+        debug!(node = ?table.local_id(), member = ?claim.id, ?witness, "known address is silent: asking a witness");
+
+        let request = request_record(table, &claim, table.addr(witness)?);
+        self.pending.insert(claim.id, PendingClaim { record: claim, witness: Some(witness) });
+        Some(request)
     }
 
     /// Accepts the record that a member has sent of itself, and rejects the claim if it differs.
@@ -199,6 +236,35 @@ impl AddressClaims {
     pub(super) fn rejected(&self) -> u64 {
         self.rejected
     }
+}
+
+/// Requests the record that the node at `to` has for the member of a claim.
+fn request_record(table: &MemberTable, claim: &EncodedRecord, to: SocketAddr) -> Decision {
+    // The wrong hash makes the node send the bucket that contains the record.
+    let mut bucket_hashes = Box::new(*table.bucket_hashes());
+    bucket_hashes[claim.bucket()] ^= 1;
+
+    let purpose = RequestPurpose::AddressCheck { member: claim.id };
+    Decision::Check(Request { to, message: PeerRequest::Sync { bucket_hashes }, purpose })
+}
+
+fn accept(claim: EncodedRecord) -> Decision {
+    Decision::Merge(MemberUpdate::Full(claim), UpdateSource::Gossip)
+}
+
+/// Returns whether the witness has responded, and has the process of the claim as its member.
+fn is_confirmed(claim: &EncodedRecord, witness: NodeId, result: &CheckResult) -> bool {
+    let Ok((sender, PeerResponse::Page(page))) = result else { return false };
+    let is_same_process = |record: &EncodedRecord| {
+        record.id == claim.id && record.generation >= claim.generation && record.has_same_endpoints(claim)
+    };
+
+    *sender == witness && page.updates.iter().filter_map(MemberUpdate::record).any(is_same_process)
+}
+
+fn was_heard_recently(now: Instant, member: &Member) -> bool {
+    let heard_at = member.observations().last_heard_at;
+    heard_at.is_some_and(|at| now.saturating_duration_since(at) < RECENTLY_HEARD_WITHIN)
 }
 
 /// Returns the highest generation that may replace `known`; see [`GENERATION_STEP_MAX`].

@@ -24,7 +24,7 @@ use fastrand::Rng;
 use tracing::debug;
 
 use super::message::{
-    Envelope, ExclusionNotice, JoinRejection, PeerResponse, Request, RequestPurpose, SuspectNotice, Transmit,
+    Envelope, ExclusionNotice, JoinRejection, Request, RequestPurpose, SuspectNotice, Transmit,
 };
 use super::table::{MemberTable, MemberUpdate, Observation, UpdateSource};
 use super::{MembershipOutput, StreamFailure};
@@ -37,6 +37,7 @@ use join::Seeds;
 use leave::Leave;
 use refutation::{Claim, Reaction, Refuter};
 
+pub(super) use address_claims::CheckResult;
 pub(super) use refutation::{must_announce_health, next_version};
 
 /// A decision about the lifecycle. Decisions must be carried out in order, before the next input.
@@ -261,14 +262,17 @@ impl Lifecycle {
         }
     }
 
-    /// Processes the result of a [`RequestPurpose::AddressCheck`]. A response comes with the id of its sender.
+    /// Processes the result of a [`RequestPurpose::AddressCheck`].
     pub(super) fn finish_address_check(
         &mut self,
+        now: Instant,
         table: &MemberTable,
         member: NodeId,
-        result: Result<(NodeId, PeerResponse), StreamFailure>,
+        result: CheckResult,
+        is_responsive: impl Fn(NodeId) -> bool,
+        rng: &mut Rng,
     ) -> Vec<Decision> {
-        self.claims.finish_check(table, member, result)
+        self.claims.finish_check(now, table, member, result, is_responsive, rng)
     }
 
     /// Forgets a [`Decision::Check`] that could not be sent. The next sync or notice repeats the claim.

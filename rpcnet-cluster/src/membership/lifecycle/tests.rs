@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::{Incarnation, NodeState};
 use crate::membership::limits::{LEAVE_LINGER, REFUTATION_INTERVAL};
-use crate::membership::message::{DatagramBody, RecordPage};
+use crate::membership::message::{DatagramBody, PeerResponse, RecordPage};
 use crate::membership::table::MemberRecord;
 use crate::membership::tests::test_table::{TestTable, addr, envelope, id, test_record};
 
@@ -28,6 +28,14 @@ fn start_address_check(lifecycle: &mut Lifecycle, table: &TestTable) -> MemberUp
     let Admission::Withheld(Some(Decision::Check(check))) = admission else { panic!("{admission:?}") };
     assert_eq!(check.to, addr(1));
     moved
+}
+
+fn finish_check(lifecycle: &mut Lifecycle, table: &TestTable, result: CheckResult) -> Vec<Decision> {
+    lifecycle.finish_address_check(table.now, table, id(1), result, |_| true, &mut Rng::with_seed(1))
+}
+
+fn page_with(update: MemberUpdate) -> PeerResponse {
+    PeerResponse::Page(RecordPage { covered_buckets: [0; 32], updates: vec![update] })
 }
 
 #[test]
@@ -72,7 +80,7 @@ fn accepts_a_moved_member_after_its_known_address_refuses() {
     let mut lifecycle = running();
     let moved = start_address_check(&mut lifecycle, &table);
 
-    let decisions = lifecycle.finish_address_check(&table, id(1), Err(StreamFailure::Refused));
+    let decisions = finish_check(&mut lifecycle, &table, Err(StreamFailure::Refused));
 
     assert_eq!(decisions.last(), Some(&Decision::Merge(moved, UpdateSource::Gossip)));
 }
@@ -82,13 +90,37 @@ fn rejects_a_move_while_the_member_responds_at_its_known_address() {
     let table = TestTable::with_peers(1);
     let mut lifecycle = running();
     start_address_check(&mut lifecycle, &table);
-    let page =
-        RecordPage { covered_buckets: [0; 32], updates: vec![MemberUpdate::Full(test_record(1, 1).into())] };
+    let own_record = MemberUpdate::Full(test_record(1, 1).into());
 
-    let decisions = lifecycle.finish_address_check(&table, id(1), Ok((id(1), PeerResponse::Page(page))));
+    let decisions = finish_check(&mut lifecycle, &table, Ok((id(1), page_with(own_record))));
 
     assert_eq!(decisions.last(), Some(&Decision::Observe(id(1), Observation::ClaimRejected)));
     assert_eq!(lifecycle.claims_rejected(), 1);
+}
+
+#[test]
+fn accepts_a_move_from_a_silent_address_only_if_another_member_has_accepted_it() {
+    // (the responder, whether it has the new record, whether the old process is heard meanwhile)
+    for case in [(2, true, false), (2, false, false), (1, true, false), (2, true, true)] {
+        let (responder, has_moved, is_heard) = case;
+        let mut table = TestTable::with_peers(2);
+        let mut lifecycle = running();
+        let moved = start_address_check(&mut lifecycle, &table);
+
+        let decisions = finish_check(&mut lifecycle, &table, Err(StreamFailure::TimedOut));
+        let Some(Decision::Check(check)) = decisions.last() else { panic!("{decisions:?}") };
+        assert_eq!(check.to, addr(2));
+
+        if is_heard {
+            let now = table.now;
+            table.observe(now, id(1), Observation::Heard);
+        }
+        let record = if has_moved { moved.clone() } else { MemberUpdate::Full(test_record(1, 1).into()) };
+        let decisions = finish_check(&mut lifecycle, &table, Ok((id(responder), page_with(record))));
+
+        let is_accepted = decisions == [Decision::Merge(moved, UpdateSource::Gossip)];
+        assert_eq!(is_accepted, case == (2, true, false), "{case:?}");
+    }
 }
 
 #[test]

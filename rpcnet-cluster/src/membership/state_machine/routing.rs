@@ -8,7 +8,7 @@ use tracing::{debug, trace};
 use super::Membership;
 use crate::base::{Generation, NodeId, NodeState};
 use crate::membership::dissemination::{self, Notice, PageSummary, PendingRequest};
-use crate::membership::lifecycle::{Admission, exclusion, leader};
+use crate::membership::lifecycle::{Admission, CheckResult, exclusion, leader};
 use crate::membership::limits::SWEEP_INTERVAL;
 use crate::membership::message::{
     BUCKET_COUNT, Datagram, DatagramBody, Envelope, JoinRejection, PeerRequest, PeerResponse, RecordPage,
@@ -339,9 +339,7 @@ impl Membership {
                 self.apply_detection(now, decisions);
             }
             (RequestPurpose::AddressCheck { member }, response) => {
-                let decisions =
-                    self.lifecycle.finish_address_check(&self.table, member, Ok((sender.from, response)));
-                self.apply_lifecycle(now, decisions);
+                self.finish_address_check(now, member, Ok((sender.from, response)));
             }
             (RequestPurpose::DuplicateCheck, PeerResponse::Done) => {
                 let decisions = self.lifecycle.finish_duplicate_check(now, &self.table, Some(sender));
@@ -378,16 +376,20 @@ impl Membership {
                 let decision = detector.handle_stream_failure(now, table, target, request.id, failure);
                 self.apply_detection(now, decision);
             }
-            RequestPurpose::AddressCheck { member } => {
-                let decisions = lifecycle.finish_address_check(table, member, Err(failure));
-                self.apply_lifecycle(now, decisions);
-            }
+            RequestPurpose::AddressCheck { member } => self.finish_address_check(now, member, Err(failure)),
             RequestPurpose::DuplicateCheck => {
                 let decisions = lifecycle.finish_duplicate_check(now, table, None);
                 self.apply_lifecycle(now, decisions);
             }
             RequestPurpose::Push => {}
         }
+    }
+
+    fn finish_address_check(&mut self, now: Instant, member: NodeId, result: CheckResult) {
+        let Self { table, detector, lifecycle, rng, .. } = self;
+        let decisions =
+            lifecycle.finish_address_check(now, table, member, result, detector.responsive(table), rng);
+        self.apply_lifecycle(now, decisions);
     }
 
     fn finish_join(&mut self, now: Instant, seed: SocketAddr, sender: &Envelope, page: RecordPage) {

@@ -200,3 +200,17 @@ fn nodes_ignore_loopback_addresses_of_other_hosts() {
     cluster.run_for(secs(1));
     assert!(cluster.seeds_unreachable.contains(&(2, addr(0), StreamFailure::LoopbackAddr)));
 }
+
+#[test]
+fn a_broken_link_gives_a_copy_no_way_into_the_cluster() {
+    let mut cluster = SimulatedCluster::converged(4, 7);
+    cluster.block_link(0, 1);
+    cluster.block_link(1, 0);
+    cluster.run_for(secs(10));
+
+    cluster.start_copy(1, Generation(5_000), &[addr(0)]);
+    for _ in 0..60 {
+        cluster.run_for(secs(1));
+        assert_eq!(known_addrs(&cluster, 1), [addr(1)]);
+    }
+}

@@ -1,7 +1,7 @@
 //! Processes that restart with the same or another id or address.
 
 use super::super::{ClusterEvent, NodeState};
-use super::simulation::{SimulatedCluster, addr, id, secs};
+use super::simulation::{SimulatedCluster, addr, id, ms, secs};
 
 fn assert_converges(cluster: &mut SimulatedCluster, nodes: usize) {
     let elapsed = cluster.run_until(secs(10), |cluster| {
@@ -94,4 +94,28 @@ fn a_restart_after_the_clock_was_set_back_replaces_the_old_process() {
     cluster.forget_starts(2);
     cluster.restart(2, addr(2), &[addr(0)]);
     assert_converges(&mut cluster, 4);
+}
+
+#[test]
+fn finds_members_that_return_from_silent_hosts_in_any_order() {
+    for seed in 0..40 {
+        let nodes = 3 + seed as usize % 4;
+        let mut cluster = SimulatedCluster::converged(nodes, seed);
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let moved = rng.choose_multiple(0..nodes, nodes / 2 + 1);
+
+        let new_addr = |index| if moved.contains(&index) { addr(50 + index) } else { addr(index) };
+        let seeds = Vec::from_iter((0..nodes).map(new_addr));
+        for &index in &moved {
+            cluster.silence_host(index);
+            cluster.run_for(ms(rng.u64(..2_000)));
+        }
+        for &index in &moved {
+            cluster.restart(index, seeds[index], &seeds);
+            cluster.run_for(ms(rng.u64(..1_000)));
+        }
+
+        cluster.run_for(secs(15));
+        assert_converges(&mut cluster, nodes);
+    }
 }
