@@ -229,22 +229,28 @@ fn the_readme_adds_only_the_missing_keys_to_the_variables_of_compose() {
 }
 
 #[test]
+fn a_url_whose_path_can_end_a_login_is_accepted_with_a_note_that_does_not_quote_it() {
+    for url in [
+        "ssh://ann@host:2222/home/hunter2@corp.com/r.git",
+        "http://host:3000/hunter2@corp/r",
+        "https://ann:123/~hunter2@gitea/r.git",
+        "https://ann:/hunter2@gitea/r",
+        "https://ann@hunter2/@git.example/r",
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let output = new(folder.path(), &["shop", "--git", url]);
+
+        output.expect(0, &["remove it from Cargo.toml", "credential helper"]);
+        assert!(!format!("{output:?}").contains("hunter2"), "{url}");
+    }
+}
+
+#[test]
 fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
     let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
-    let cases: [(&[&str], i32, &str); 29] = [
-        (&["shop", "--git", "https://ann:123/hunter2/@git.example/r"], 2, "credential helper"),
-        (&["shop", "--git", "ssh://ann@corp.com:123/hunter2@git.example/r"], 2, "credential helper"),
-        (&["shop", "--git", "https://ann:123/hunter2@gitea/r.git"], 2, "credential helper"),
-        (&["shop", "--git", "https://ann:/hunter2@gitea/r"], 2, "credential helper"),
-        (
-            &["shop", "--git", "https://glpat-hunter2hunter2hunter.01.x/@git.example/r"],
-            2,
-            "credential helper",
-        ),
+    let cases: [(&[&str], i32, &str); 21] = [
         (&["shop", "--git", "glpat-hunter2hunter2hunter@git.example:org/r.git"], 0, "ssh://git.example/"),
         (&["shop", "--git", "ssh://glpat-hunter2hunter2hunter@git.example/r"], 0, "ssh://git.example/"),
-        (&["shop", "--git", "https://hunter2/@git.example/r"], 2, "credential helper"),
-        (&["shop", "--git", "https://hunter2hunter2hunter2/@host/r"], 2, "credential helper"),
         (&["shop", "--git", "https://ann:p@hunter2.w/rd@host/r"], 2, "credential helper"),
         (&["shop", "--git", "file:///srv/r?token=hunter2"], 0, "only file:///srv/r,"),
         (&["shop", "--git", "oauth2:hunter2"], 2, "needs a URL"),
@@ -259,7 +265,6 @@ fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
         (&["shop", "--git", "ssh://git:hunter2@git.example/rpcnet.git"], 0, "ssh://git@git.example/"),
         (&["shop", "--git", &long_user], 0, "ssh://git.example/"),
         (&["shop", "--git", "https://ann:hunter2/x@git.example/rpcnet.git"], 2, "credential helper"),
-        (&["shop", "--git", "https://x/hunter2@git.example/rpcnet.git"], 2, "credential helper"),
         (&["shop", "--git", "https://git.example?token=hunter2"], 2, "invalid host"),
         (&["shop", "--git", "ann.lee:hunter2@git.example/rpcnet.git"], 2, "needs a URL"),
         (&["shop", "--git", URL, "--rev", "https://hunter2@git.example/rpcnet"], 2, "--rev needs"),

@@ -17,6 +17,8 @@ pub(super) struct GitUrl {
     pub(super) text: String,
     /// Whether the address had a login or parameters, which can be a token.
     pub(super) is_shortened: bool,
+    /// Whether the text can still contain a login, so that no message may quote it.
+    pub(super) may_have_login: bool,
     /// Whether the address was `HOST:PATH` with a path in the home folder, which a URL starts at the root.
     pub(super) was_relative: bool,
 }
@@ -50,9 +52,11 @@ impl GitUrl {
         let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = path.split(['?', '#']).next().unwrap_or_default();
 
-        // Hosting services use the login `git` without a password. After it, a further `@` belongs to the path.
-        let is_split = login != "git" && has_split_login(login, host, path);
-        if scheme != "file" && (!is_host_and_port(host) || is_split) {
+        // A `/` in a login ends the authority early. Its rest then looks like a host and a path with an `@`, which a real path can
+        // have too. Only a password before it, or an invalid host, proves the mistake.
+        let may_have_login = scheme != "file" && path.contains('@');
+        let is_split_password = may_have_login && login.contains(':');
+        if scheme != "file" && (!is_host_and_port(host) || is_split_password) {
             return Err(INVALID_HOST);
         }
 
@@ -61,31 +65,9 @@ impl GitUrl {
         let keeps_user = scheme == "ssh" && !user.is_empty() && !may_be_token(user);
         let public = if keeps_user { format!("{user}@{host}{path}") } else { format!("{host}{path}") };
 
-        Ok(Self { is_shortened: public != rest, text: format!("{scheme}://{public}"), was_relative: false })
+        let is_shortened = public != rest;
+        Ok(Self { text: format!("{scheme}://{public}"), is_shortened, may_have_login, was_relative: false })
     }
-}
-
-/// Returns whether a `/` in a login seems to have ended the authority early, so that its rest looks like a host and a path.
-fn has_split_login(login: &str, host: &str, path: &str) -> bool {
-    let Some((before, after)) = path.rsplit_once('@') else { return false };
-    if login.contains(':') || host.split(['.', ':']).any(may_be_token) {
-        return true;
-    }
-
-    // A real path can have an `@` too, as in `/@org/` or `/~ann@corp/`.
-    let is_plain_domain = host.contains('.') && !host.contains(':');
-    if is_plain_domain || before.starts_with("/~") {
-        return false;
-    }
-
-    if host.contains(':') {
-        // `USER:123/abc@HOST` looks like a host with a port.
-        return before != "/" || host.ends_with(':');
-    }
-
-    let is_domain_next = after.split_once('/').is_some_and(|(next, _)| next.contains('.'));
-    let has_token = before.split('/').any(may_be_token);
-    is_domain_next || has_token || host.contains(char::is_uppercase)
 }
 
 fn may_be_token(name: &str) -> bool {

@@ -68,6 +68,13 @@ impl Source {
 
     pub(super) fn print_notes(&self) {
         if let Self::Git { url, .. } = self
+            && url.may_have_login
+        {
+            output::note(
+                "the path of the URL has an `@`; if a password or a token stands before it, remove it from Cargo.toml before you \
+                 commit, and give it to a credential helper of git",
+            );
+        } else if let Self::Git { url, .. } = self
             && url.is_shortened
         {
             output::note(format_args!(
