@@ -15,7 +15,7 @@ use rpcnet::{
     workspace::{open_files, text::trim},
 };
 use rpcnet_cluster::{
-    Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId,
+    Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId, QuorumRule,
     RemoteRegistryBuilder, ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
 };
 use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
@@ -97,6 +97,7 @@ impl App {
     /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
     /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
+    /// | `RPCNET_CLUSTER_SIZE` | none | the most nodes that ever run at once. The [quorum](AppBuilder::quorum_gate) is more than half of it |
     /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
     /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
@@ -195,6 +196,8 @@ impl AppBuilder {
     }
 
     /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum, also in its first five seconds.
+    ///
+    /// Set `RPCNET_CLUSTER_SIZE` too, or the app logs a warning: see [`QuorumRule::FixedSize`].
     ///
     /// It adds [`ClusterMembership::quorum_gate`] as the last layer of the server. [Without gossip](Self::workers), `bind`
     /// returns an error.
@@ -569,12 +572,16 @@ impl AppBuilder {
         if let Some(name) = &environment.cluster_name {
             node = node.cluster_name(name);
         }
+        if let Some(size) = environment.cluster_size {
+            node = node.quorum(QuorumRule::FixedSize(size));
+        }
         for (key, value) in &environment.tags {
             node = node.tag(key, value);
         }
 
         let node = self.node_settings.drain(..).fold(node, |node, configure| configure.into_inner()(node));
         environment.warn_if_cluster_is_replaced(node.configured_cluster_name());
+        environment.warn_if_size_is_replaced(node.configured_quorum());
         if self.source.is_some() { node.without_gossip() } else { node }
     }
 

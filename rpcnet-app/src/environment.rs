@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
     net::{IpAddr, ToSocketAddrs},
+    num::NonZeroUsize,
     str::FromStr,
     time::Duration,
 };
@@ -15,7 +16,7 @@ use rpcnet::{
         text::{is_blank, may_be_secret, redact, unquote},
     },
 };
-use rpcnet_cluster::NodeId;
+use rpcnet_cluster::{NodeId, QuorumRule};
 use uuid::Uuid;
 
 use crate::error::StartError;
@@ -40,6 +41,7 @@ pub(crate) struct Environment {
     pub(crate) security_file: Option<String>,
     pub(crate) allow_plaintext: bool,
     pub(crate) cluster_name: Option<String>,
+    pub(crate) cluster_size: Option<NonZeroUsize>,
     pub(crate) gossip_address: String,
     pub(crate) rpc_address: String,
     pub(crate) http_address: String,
@@ -89,6 +91,8 @@ impl Environment {
             security_file: vars.text("RPCNET_SECURITY")?,
             allow_plaintext: vars.flag("RPCNET_ALLOW_PLAINTEXT")?,
             cluster_name: vars.text("RPCNET_CLUSTER")?,
+            cluster_size: vars
+                .parse("RPCNET_CLUSTER_SIZE", "the most nodes that run at once, such as `3`")?,
             rpc_address: vars.addresses("RPCNET_RPC_ADDRESS")?.unwrap_or_else(|| format!("{gossip_host}:0")),
             gossip_address,
             http_address: vars.addresses("RPCNET_HTTP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned()),
@@ -134,6 +138,15 @@ impl Environment {
                 cluster,
                 ignored,
                 "`with_node` has replaced RPCNET_CLUSTER; if this is not intended, call `with_config` instead of `config`"
+            );
+        }
+    }
+
+    pub(crate) fn warn_if_size_is_replaced(&self, rule: &QuorumRule) {
+        if self.cluster_size.is_some_and(|size| *rule != QuorumRule::FixedSize(size)) {
+            tracing::warn!(
+                ?rule,
+                "`with_node` has replaced RPCNET_CLUSTER_SIZE; remove one of the two quorum rules"
             );
         }
     }

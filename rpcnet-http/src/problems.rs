@@ -44,6 +44,7 @@ impl ProblemFinder {
             process.server.get().map(|server| ServerStatus::for_reader(server, insight == Insight::Full));
         own.server = Some(ServerStatus {
             lost_quorum: process.node.get().and_then(ClusterMembership::lost_quorum),
+            surplus_nodes: process.node.get().and_then(ClusterMembership::surplus_nodes),
             ..status.unwrap_or_else(ServerStatus::without_server)
         });
         own.should_serve = process.server.get().is_some_and(|server| server.is_serving());

@@ -34,6 +34,8 @@ async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
         ("RPCNET_TAGS", "role:shop", "got `role:shop`"),
         ("RPCNET_TAGS", "role=shop zone=eu-1", "commas between them"),
         ("RPCNET_MONITORING_TOKEN", "two words", "token"),
+        ("RPCNET_CLUSTER_SIZE", "0", "the most nodes that run at once"),
+        ("RPCNET_CLUSTER_SIZE", "three", "got `three`"),
         ("RPCNET_DRAIN_SECONDS", "20s", "a whole number"),
         ("RPCNET_DRAIN_SECONDS", "18446744073709551615", "a whole number"),
         ("RPCNET_ALLOW_PLAINTEXT", "maybe", "`true` or `false`"),

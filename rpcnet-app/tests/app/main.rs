@@ -13,6 +13,7 @@ mod deployments;
 mod durable;
 mod environment;
 mod errors;
+mod fixed_size;
 mod futures;
 mod generic_services;
 mod gossip_keys;

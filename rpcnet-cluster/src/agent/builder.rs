@@ -310,10 +310,16 @@ impl ClusterMembershipBuilder {
     }
 
     /// Sets the rule that decides which side of a network partition may continue as the cluster. All nodes must use the same
-    /// rule. The default is [`QuorumRule::Majority`].
+    /// rule. The default is [`QuorumRule::Majority`]; to protect writes, use [`QuorumRule::FixedSize`].
     pub fn quorum(mut self, rule: QuorumRule) -> Self {
         self.config = self.config.quorum(rule);
         self
+    }
+
+    /// Returns the quorum rule, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn configured_quorum(&self) -> &QuorumRule {
+        &self.config.quorum
     }
 
     /// Sets a hook that reconciles your data after a network partition, for example by fetching and merging the other side's

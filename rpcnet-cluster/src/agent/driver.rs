@@ -16,14 +16,13 @@ use super::{
     clock::{self, now},
     counters::SharedCounters,
     datagram_port::{DatagramPort, PortInput},
-    event_log::{
-        FIRST_QUORUM_WAIT, SeedFailure, log_event, log_quorum, log_readiness, log_replaced, log_seed_failure,
-    },
+    event_log::{SeedFailure, log_event, log_readiness, log_replaced, log_seed_failure},
     gossip_encryption::GossipEncryption,
     gossip_transport::GossipTransport,
     handle::{Command, Inner},
     join_progress::JoinProgress,
     leader_query::{LeaderLog, LeaderQuery},
+    quorum_problems::QuorumWatch,
     readiness::announce_readiness,
     reconciler::{ReconcileFn, Reconciler},
     resolver::{ResolveResult, SystemResolver, lookup},
@@ -37,7 +36,7 @@ use crate::{
     base::{ClusterEvent, Interface, Node},
     membership::{Membership, MembershipOutput, StreamFailure, StreamRequestId},
     metrics::HealthyNodes,
-    status::ProblemLog,
+    partition::QuorumRule,
 };
 
 /// The length of the command queue. If it is full, callers wait, and failure reports are dropped.
@@ -86,7 +85,8 @@ pub(super) struct Driver {
     join_progress: JoinProgress,
     healthy_nodes: HealthyNodes,
     leader_log: LeaderLog,
-    quorum_log: ProblemLog,
+    /// `None` without gossip: such a node never has a quorum.
+    quorum_watch: Option<QuorumWatch>,
     leave_waiters: Vec<oneshot::Sender<()>>,
     has_left: bool,
     server_task: AbortHandle,
@@ -128,6 +128,7 @@ impl Driver {
         let publisher = Arc::new(ViewPublisher::new());
         let counters = parts.counters;
         let join_progress = JoinProgress::new(!seeds.is_empty());
+        let quorum_watch = parts.has_gossip.then(|| QuorumWatch::new(membership.quorum_rule()));
 
         let node = ClusterMembership {
             inner: Arc::new(Inner {
@@ -143,6 +144,7 @@ impl Driver {
                 call_transport: parts.call_transport,
                 cluster_name: parts.cluster_name,
                 has_gossip: parts.has_gossip,
+                has_default_quorum: *membership.quorum_rule() == QuorumRule::default(),
                 missing_gossip_logged: std::sync::Once::new(),
                 clients: Default::default(),
             }),
@@ -166,7 +168,7 @@ impl Driver {
             seeds: seeds.without_interface(interface),
             state_persister,
             healthy_nodes: HealthyNodes::default(),
-            quorum_log: ProblemLog::starting_after(FIRST_QUORUM_WAIT),
+            quorum_watch,
             leader_log: LeaderLog::default(),
             publisher,
             counters,
@@ -359,7 +361,9 @@ impl Driver {
 
         // The quorum is published before the events, so that it is held when a program receives `PartitionHealed`.
         self.publisher.set_quorum(self.membership.quorum(), self.membership.quorum_expires_at());
-        log_quorum(&mut self.quorum_log, self.membership.quorum());
+        if let Some(watch) = &mut self.quorum_watch {
+            *self.publisher.quorum_problems.lock() = watch.update(now(), self.membership.quorum());
+        }
         while let Some(output) = self.membership.poll_output() {
             self.handle_output(output);
         }

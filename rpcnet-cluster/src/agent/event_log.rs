@@ -2,16 +2,11 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::{clock::now, rejection_log::RejectionLog};
+use super::rejection_log::RejectionLog;
 use crate::{
     base::{ClusterEvent, Node},
     membership::StreamFailure,
-    partition::Quorum,
-    status::ProblemLog,
 };
-
-/// The time in which a new node waits for its first quorum without a warning. The other nodes can be starting too.
-pub(super) const FIRST_QUORUM_WAIT: Duration = Duration::from_secs(30);
 
 /// The failed attempts from which a node that has found its cluster warns about a seed. Each deployment stops the seeds for a moment.
 const SEED_ATTEMPTS_WITH_PEERS: u32 = 8;
@@ -79,20 +74,6 @@ pub(super) fn log_readiness(previous: Option<&Node>, node: &Node) {
     match node.not_ready_reason() {
         Some(reason) => tracing::warn!(id = %node.id, label, addr = %node.addr, reason, "node is not ready"),
         None => tracing::info!(id = %node.id, label, addr = %node.addr, "node is ready again"),
-    }
-}
-
-/// Logs the loss of the quorum, and its return.
-pub(super) fn log_quorum(log: &mut ProblemLog, quorum: Quorum) {
-    const SUBJECT: &str = "quorum";
-
-    match quorum.as_lost() {
-        Some(lost) => log.handle_found(now(), SUBJECT, &lost.problem()),
-        None if quorum.held => {
-            log.handle_absent(now(), SUBJECT);
-            *log = ProblemLog::default();
-        }
-        None => {}
     }
 }
 

@@ -31,6 +31,7 @@ mod keyring;
 mod leader_query;
 mod presence;
 mod quorum;
+mod quorum_problems;
 mod readiness;
 mod reconciler;
 mod rejection_log;

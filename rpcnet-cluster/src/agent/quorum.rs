@@ -10,7 +10,7 @@ use super::{ClusterMembership, clock::now, handle::Command, leader_query::Leader
 use crate::{
     base::{Node, NodeId},
     partition::Quorum,
-    status::LostQuorum,
+    status::{LostQuorum, SurplusNodes},
 };
 
 const NO_GOSSIP: &str =
@@ -62,6 +62,8 @@ impl ClusterMembership {
     /// [`require_quorum`](Self::require_quorum), before their arguments are decoded. The layer does not keep the node
     /// running.
     ///
+    /// Give the cluster a [fixed size](crate::QuorumRule::FixedSize). With the default rule, the node logs a warning.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
     /// # let cluster = rpcnet_cluster::ClusterMembership::builder().join().await.expect("a port is free");
@@ -77,10 +79,18 @@ impl ClusterMembership {
         })
     }
 
-    /// Lets the server of this node continue the requests of durable methods only while it holds the quorum. For `rpcnet-app`.
+    /// Lets the server of this node continue the requests of durable methods only while it holds the quorum. Each gate calls
+    /// this. For `rpcnet-app`.
     #[doc(hidden)]
     pub fn gate_durable_requests(&self) {
-        self.inner.publisher.has_quorum_gate.store(true, std::sync::atomic::Ordering::Relaxed);
+        let had_gate = self.inner.publisher.has_quorum_gate.swap(true, std::sync::atomic::Ordering::Relaxed);
+
+        if !had_gate && self.inner.has_default_quorum {
+            tracing::warn!(
+                "`quorum_gate` uses a majority that follows the members, so replaced nodes can give both sides of a partition the \
+                 quorum, or neither; set RPCNET_CLUSTER_SIZE or `QuorumRule::FixedSize` to the most nodes that run at once"
+            );
+        }
     }
 
     /// Creates the layer of [`quorum_gate`](Self::quorum_gate) for a node that starts before the server serves. For `rpcnet-app`.
@@ -140,7 +150,7 @@ impl ClusterMembership {
     ///
     /// It is not known in the first five seconds of a node, while the node has not reached the cluster of its seeds or has only
     /// met the minority of a partition, after it has left, and while no node has the tag of
-    /// [`QuorumRule::Tagged`](crate::QuorumRule::Tagged).
+    /// [`QuorumRule::Tagged`](crate::QuorumRule::Tagged). With a fixed size, it is known from the start.
     ///
     /// The quorum itself is held only after enough nodes have been reachable for several seconds; see [`Quorum::held`].
     pub fn can_reach_majority(&self) -> Option<bool> {
@@ -148,10 +158,16 @@ impl ClusterMembership {
         (quorum.total > 0).then_some(is_valid && quorum.visible >= quorum.needed)
     }
 
-    /// Returns `Some` if this node reaches too few nodes. For `rpcnet-http`.
+    /// Returns `Some` if this node reaches too few nodes, or has lacked the quorum for long. For `rpcnet-http`.
     #[doc(hidden)]
     pub fn lost_quorum(&self) -> Option<LostQuorum> {
-        self.quorum().borrow().as_lost().filter(|_| self.has_gossip())
+        self.inner.publisher.quorum_problems.lock().lost
+    }
+
+    /// Returns `Some` if this node reaches more nodes than its fixed size. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn surplus_nodes(&self) -> Option<SurplusNodes> {
+        self.inner.publisher.quorum_problems.lock().surplus
     }
 
     /// Synchronizes the member table with three random members and contacts all seeds immediately.
@@ -161,13 +177,6 @@ impl ClusterMembership {
     pub async fn resync(&self) {
         // Fails only if the node has left.
         let _ = self.inner.commands.send(Command::Resync).await;
-    }
-}
-
-impl Quorum {
-    pub(super) fn as_lost(&self) -> Option<LostQuorum> {
-        let Self { visible, needed, total, .. } = *self;
-        (total > 0 && visible < needed).then_some(LostQuorum { visible, needed, total })
     }
 }
 

@@ -78,6 +78,7 @@ impl ClusterMembership {
             std::future::ready(ServerStatus {
                 ejected: node.clients().iter().flat_map(|client| client.ejected_workers()).collect(),
                 lost_quorum: node.lost_quorum(),
+                surplus_nodes: node.surplus_nodes(),
                 ..ServerStatus::for_reader(&handle, may_read_texts)
             })
         })?;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::presence::Presence;
+use super::{presence::Presence, quorum_problems::QuorumProblems};
 use crate::{
     base::{ClusterEvent, Node, NodeId, PublishedView, Subscription, View},
     partition::Quorum,
@@ -29,6 +29,7 @@ pub(super) struct ViewPublisher {
     quorum: watch::Sender<Quorum>,
     /// When the quorum expires. Separate from `quorum`, so that a renewal does not wake the receivers.
     quorum_expires_at: Mutex<Option<Instant>>,
+    pub(super) quorum_problems: Mutex<QuorumProblems>,
     /// Whether a server of the node rejects writes without the quorum.
     pub(super) has_quorum_gate: AtomicBool,
     pub(super) presence: Arc<RwLock<Presence>>,
@@ -42,6 +43,7 @@ impl ViewPublisher {
             view: PublishedView::new(VisibleNodes::new()),
             quorum: watch::Sender::new(Quorum::default()),
             quorum_expires_at: Mutex::default(),
+            quorum_problems: Mutex::default(),
             has_quorum_gate: AtomicBool::new(false),
             presence: Arc::default(),
             partition: Mutex::default(),
@@ -77,6 +79,7 @@ impl ViewPublisher {
         self.presence.write().renew(super::clock::now(), None);
         // A node that has left the cluster must not accept writes, and reaches no other node.
         self.quorum.send_modify(|quorum| *quorum = Quorum { epoch: quorum.epoch + 1, ..Quorum::default() });
+        *self.quorum_problems.lock() = QuorumProblems::default();
     }
 
     pub(super) fn view(&self) -> Vec<Node> {

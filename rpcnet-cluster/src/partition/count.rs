@@ -34,9 +34,10 @@ impl PartitionDetector {
         self.quorum_rule.is_satisfied_by(self.count_quorum(view))
     }
 
-    /// Returns by how many members the visible part of the baseline exceeds the quorum.
+    /// Returns by how many the visible members that count exceed the quorum.
     pub(crate) fn spare_member_count(&self) -> usize {
-        self.baseline.visible_member_count().saturating_sub(self.quorum.current.needed)
+        let newcomers = if self.has_fixed_size() { self.baseline.newcomers.len() } else { 0 };
+        (self.baseline.visible_member_count() + newcomers).saturating_sub(self.quorum.current.needed)
     }
 
     /// Returns whether most of the baseline is visible, including suspect and silent members, or the quorum is held.
@@ -49,9 +50,13 @@ impl PartitionDetector {
 
     /// Counts the members for the quorum rule.
     ///
-    /// Newcomers cannot give this side the quorum, but their loss can take it away. They have formed their own baselines, in
+    /// Without a fixed size, newcomers cannot give this side the quorum, but their loss can take it away. They have formed their own baselines, in
     /// which they count, so they could be a second majority.
     fn count_quorum(&self, view: &ViewSnapshot<'_>) -> QuorumCount {
+        if let Some(size) = self.quorum_rule.fixed_size() {
+            return self.count_of_size(size, view);
+        }
+
         let (count, baseline) = (self.count_baseline(view), &self.baseline);
         if self.lacks_witness() {
             return QuorumCount { reachable: 0, ..count };

@@ -72,7 +72,8 @@ impl PartitionDetector {
 
     /// Returns whether a visible member joined or came back recently. It may not be the leader yet.
     pub(crate) fn is_recent(&self, id: NodeId) -> bool {
-        self.baseline.newcomers.contains(&id)
+        // Newcomers stay such while members are missing. With a fixed size, they can be the whole side with the quorum.
+        !self.has_fixed_size() && self.baseline.newcomers.contains(&id)
             || self.baseline.joined_at.contains_key(&id)
             || self.baseline.returned.contains(&id)
             || self.split.as_ref().is_some_and(|split| split.lost.contains(&id))
@@ -81,7 +82,8 @@ impl PartitionDetector {
     /// Starts to merge with the other side of a partition that has already ended.
     pub(super) fn merge_after_late_news(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
         let mut members = std::mem::take(&mut self.late_news.alive);
-        let was_excluded = std::mem::take(&mut self.late_news.was_excluded);
+        let was_excluded =
+            std::mem::take(&mut self.late_news.was_excluded) || self.has_regained_other_majority(view);
         if !self.baseline.is_formed || members.is_empty() && !was_excluded {
             return;
         }

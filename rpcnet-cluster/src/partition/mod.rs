@@ -15,7 +15,7 @@
 //! calls [`PartitionDetector::evaluate`] after inputs that changed something, and when [`PartitionDetector::next_timeout`]
 //! expires.
 //!
-//! The quorum is a share of the *baseline*, the members of the last stable view. **Only a side that holds the quorum of the
+//! With a `fixed_size`, the quorum is a share of that number. Otherwise it is a share of the *baseline*, the members of the last stable view. **Only a side that holds the quorum of the
 //! baseline may replace the baseline.** Otherwise two sides that lose their members gradually could each become the
 //! majority of the members that they still see.
 //!
@@ -26,6 +26,7 @@ mod baseline;
 mod count;
 mod departure;
 mod exclusion;
+mod fixed_size;
 mod loss;
 mod peer_reports;
 mod quorum;
@@ -267,7 +268,7 @@ impl PartitionDetector {
     /// No baseline is formed while this node is isolated, has not reached the cluster of its seeds, or hears from too few
     /// peers.
     fn form_baseline(&mut self, now: Instant, started: Instant, view: &ViewSnapshot<'_>) {
-        if view.not_joined && self.baseline.is_alone() {
+        if view.not_joined && self.baseline.is_alone() && !self.has_fixed_size() {
             // The wait for a stable view starts with the first member that this node meets. The others follow after it.
             self.started_at = Some(now);
             return;
@@ -276,8 +277,11 @@ impl PartitionDetector {
         let (stable_for, has_expired) =
             (elapsed_since(now, last), elapsed_since(now, started) >= CHANGE_EXPIRES_AFTER);
         // Must happen before the baseline is formed, even if members come and go all the time.
-        if (stable_for >= JOINED_AFTER || has_expired) && std::mem::take(&mut self.joins_running_cluster) {
-            self.outputs.push_back(PartitionOutput::BecomeYoungest);
+        if stable_for >= JOINED_AFTER || has_expired {
+            self.become_youngest_after_join();
+        }
+        if self.has_fixed_size() {
+            return self.form_baseline_of_size(now, view);
         }
         if has_expired {
             self.log_wait_for_witness();
@@ -298,6 +302,12 @@ impl PartitionDetector {
         self.baseline.form();
         self.formed_at = Some(now);
         debug!(members = self.baseline.member_count(), "first baseline formed");
+    }
+
+    fn become_youngest_after_join(&mut self) {
+        if std::mem::take(&mut self.joins_running_cluster) {
+            self.outputs.push_back(PartitionOutput::BecomeYoungest);
+        }
     }
 
     fn evaluate_losses(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
@@ -440,7 +450,8 @@ impl PartitionDetector {
             split.is_partly_rejoined(now, &self.baseline, view.is_isolated) && self.holds_quorum(view);
         let is_mostly_rejoined =
             split.is_mostly_rejoined(&self.baseline, view.is_isolated) && self.sees_majority(view);
-        if (is_partly_rejoined || is_mostly_rejoined) && !self.may_miss_quorum_side(&split) {
+        let is_rejoined = (is_partly_rejoined || is_mostly_rejoined) && !self.may_miss_quorum_side(&split);
+        if is_rejoined || self.is_replenished(&split, view) {
             if split.must_reconcile() && !std::mem::replace(&mut split.has_become_youngest, true) {
                 self.outputs.push_back(PartitionOutput::BecomeYoungest);
             }
@@ -448,6 +459,10 @@ impl PartitionDetector {
             let is_view_agreed =
                 self.peer_reports.are_fresh(now, view.observed) && self.is_view_agreed(view.observed);
             if split.update_agreement(now, (is_view_agreed, is_root_agreed)) && !split.is_reconciling {
+                if self.has_fixed_size() {
+                    // The replacements of lost members can have accepted writes on the other side.
+                    split.lost.extend(&self.baseline.newcomers);
+                }
                 let (rejoined, missing) = split.rejoined_and_missing(&self.baseline, view.is_isolated);
                 debug!(rejoined = rejoined.len(), missing = missing.len(), "views merged after a partition");
                 self.emit_event(ClusterEvent::ViewsMerged { rejoined, missing });

@@ -9,17 +9,18 @@ const REGAIN_DELAY: Duration = Duration::from_secs(5);
 
 /// The rule that decides which side of a network partition may continue as the cluster.
 ///
-/// The rule counts the members of the *baseline*: the last view that was stable for five seconds. Nodes that join while other
-/// members are missing count only after the partition has ended, so a minority cannot grow into a majority.
+/// Prefer [`FixedSize`](Self::FixedSize). The other rules count the members of the *baseline*: the last view that was stable for five
+/// seconds. Each node has its own baseline, so both sides can hold the quorum if nodes are replaced during a partition. A node can
+/// also wait for members that are gone.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::num::NonZeroUsize;
 /// use rpcnet_cluster::{ClusterMembership, QuorumRule};
 ///
-/// // The cluster has five nodes. A side with at least three of them may write.
-/// let three = NonZeroUsize::new(3).unwrap();
-/// let node = ClusterMembership::builder().quorum(QuorumRule::AtLeast(three)).join().await?;
+/// // At most five nodes run at once. A side with three of them may write.
+/// let five = NonZeroUsize::new(5).unwrap();
+/// let node = ClusterMembership::builder().quorum(QuorumRule::FixedSize(five)).join().await?;
 /// assert!(!node.quorum().borrow().held, "a single node does not hold this quorum");
 /// # Ok(()) }
 /// ```
@@ -28,12 +29,12 @@ const REGAIN_DELAY: Duration = Duration::from_secs(5);
 pub enum QuorumRule {
     /// More than half of the baseline. If there are two equal halves, the one with the lowest node id holds the quorum.
     ///
-    /// This is the default. It suits clusters that grow and shrink.
+    /// This is the default, because it needs no setting. It suits a leader for work that two nodes may do at once.
     #[default]
     Majority,
     /// At least this number of nodes, and always more than half of the baseline.
     ///
-    /// Use it for a cluster of known size whose quorum must not shrink with the cluster. For example, five nodes with
+    /// The quorum does not shrink with the cluster. For example, five nodes with
     /// `AtLeast(3)` become read-only after three crashes. With [`Majority`](Self::Majority), the remaining two nodes keep the
     /// quorum if the others crashed one after another.
     AtLeast(NonZeroUsize),
@@ -47,6 +48,12 @@ pub enum QuorumRule {
         /// The value of the tag.
         value: String,
     },
+    /// More than half of this number, which is the most nodes that ever run at once.
+    ///
+    /// Each reachable node counts, whatever its id and address, so replacements restore a lost quorum. The number includes nodes that
+    /// start, drain or serve no calls. While more nodes run, both sides of a partition can hold the quorum, and each node that
+    /// reaches them logs a warning.
+    FixedSize(NonZeroUsize),
 }
 
 /// The quorum as seen by this node, from [`ClusterMembership::quorum`](crate::ClusterMembership::quorum).
@@ -76,7 +83,7 @@ pub struct Quorum {
     /// reachable for five seconds. A node that was in the minority of a partition, or that the other nodes had marked as
     /// failed, holds the quorum again when [`PartitionHealed`](crate::ClusterEvent::PartitionHealed) is emitted.
     ///
-    /// It is `false` in the first five seconds of a node, and while a node has not reached the cluster of its seeds.
+    /// It is `false` in the first five seconds of a node. Without a fixed size, a node must also reach the cluster of its seeds.
     pub held: bool,
     /// The number of reachable nodes that count for the quorum, including this node.
     ///
@@ -84,7 +91,7 @@ pub struct Quorum {
     pub visible: usize,
     /// The number of reachable nodes that the quorum needs.
     pub needed: usize,
-    /// The number of all nodes that count for the quorum, reachable or not.
+    /// The number of all nodes that count for the quorum, reachable or not. With [`QuorumRule::FixedSize`], it is that size.
     pub total: usize,
     /// A counter that increases each time this node gains or loses the quorum. Values of different nodes are not comparable.
     pub epoch: u64,
@@ -104,11 +111,19 @@ impl QuorumRule {
     pub(crate) fn needed(&self, count: QuorumCount) -> usize {
         let majority = count.total / 2 + 1;
         match self {
+            Self::FixedSize(size) => size.get() / 2 + 1,
             Self::AtLeast(least) => majority.max(least.get()),
             Self::Majority | Self::Tagged { .. } => {
                 let is_tie = count.total > 0 && count.reachable * 2 == count.total;
                 if is_tie && count.has_lowest_id { count.reachable } else { majority }
             }
+        }
+    }
+
+    pub(crate) fn fixed_size(&self) -> Option<usize> {
+        match self {
+            Self::FixedSize(size) => Some(size.get()),
+            _ => None,
         }
     }
 
@@ -148,11 +163,16 @@ impl QuorumTracker {
         let is_satisfied = visible >= needed;
         self.satisfied_since = if is_satisfied { self.satisfied_since.or(Some(now)) } else { None };
         // The delay applies only after a loss, not to the first quorum.
-        let delay_is_over = self.losses == 0 || self.regained_at().is_some_and(|at| at <= now);
+        let delay_is_over = self.losses == 0 || self.is_delay_over(now);
         self.is_on_quorum_side = is_satisfied && !is_barred && (was_on_quorum_side || delay_is_over);
         self.losses += u64::from(was_on_quorum_side && !self.is_on_quorum_side);
         let held = self.is_on_quorum_side && has_contact;
         self.current = Quorum { held, visible, needed, total, epoch: epoch + u64::from(held != was_held) };
+    }
+
+    /// Returns whether this node lacks the quorum, and has reached enough members for [`REGAIN_DELAY`].
+    pub(crate) fn is_delay_over(&self, now: Instant) -> bool {
+        self.regained_at().is_some_and(|at| at <= now)
     }
 
     /// Skips the delay after a partition has healed: the views have already agreed for several seconds.
@@ -179,6 +199,7 @@ mod tests {
     #[test]
     fn a_side_holds_the_quorum_by_its_size_or_by_the_lowest_id() {
         let three = QuorumRule::AtLeast(NonZeroUsize::new(3).expect("three is not zero"));
+        let of_four = QuorumRule::FixedSize(NonZeroUsize::new(4).expect("four is not zero"));
         let table = [
             // (rule, reachable, total, has the lowest id, holds the quorum)
             (&QuorumRule::Majority, 3, 5, false, true),
@@ -193,6 +214,8 @@ mod tests {
             // Three of sixteen nodes are not a majority: otherwise both sides could hold the quorum.
             (&three, 3, 16, true, false),
             (&three, 2, 4, true, false),
+            (&of_four, 3, 4, false, true),
+            (&of_four, 2, 4, true, false),
         ];
         for (rule, reachable, total, has_lowest_id, expected) in table {
             assert_eq!(

@@ -9,7 +9,7 @@
 //!   form no baseline until they reach the quorum. Leaving nodes announce such a loss for those that join after it. A crash with evidence
 //!   does not count, or it would stop the writes until the next rollout.
 //!
-//! Nodes of earlier releases make no such announcement, so they always count as staying.
+//! Nodes of earlier releases make no such announcement, so they always count as staying. A fixed size needs no witnesses.
 
 use std::collections::BTreeSet;
 
@@ -67,9 +67,10 @@ impl PartitionDetector {
 
     /// Returns whether this new node may have joined leaving nodes that are cut off.
     pub(super) fn waits_for_witness(&self) -> bool {
-        let Some(silent) = self.silent_peers.as_ref().filter(|_| !self.baseline.is_formed) else {
+        let Some(silent) = &self.silent_peers else { return false };
+        if self.baseline.is_formed || self.has_fixed_size() {
             return false;
-        };
+        }
 
         let may_lose_witness = self.baseline.has_unresponsive() && !self.peer_reports.any_from_quorum_side();
         self.has_lost_witness || !silent.is_empty() || may_lose_witness
@@ -88,6 +89,9 @@ impl PartitionDetector {
     /// Returns whether another side may declare that this node has left.
     pub(super) fn lacks_witness(&self) -> bool {
         let Some(witnesses) = &self.witnesses else { return false };
+        if self.has_fixed_size() {
+            return false;
+        }
 
         let misses_members = self.baseline.has_losses() || self.baseline.has_unresponsive();
         misses_members && !witnesses.iter().any(|&id| self.baseline.is_responsive(id))

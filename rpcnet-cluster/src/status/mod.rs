@@ -302,9 +302,12 @@ pub struct ServerStatus {
     /// The limits that keep calls from starting. Empty for releases before 0.2.4.
     #[serde(default)]
     pub full_limits: Vec<FullLimit>,
-    /// `Some` if its node reaches too few nodes. `None` for releases before 0.2.4.
+    /// `Some` if its node reaches too few nodes, or has lacked the quorum for long. `None` for releases before 0.2.4.
     #[serde(default)]
     pub lost_quorum: Option<LostQuorum>,
+    /// `Some` if its node reaches more nodes than its fixed size.
+    #[serde(default)]
+    pub surplus_nodes: Option<SurplusNodes>,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
     /// Whether a certificate is in the last part of its lifetime. `None` for releases before 0.2.4.
@@ -312,12 +315,21 @@ pub struct ServerStatus {
     pub is_renewal_overdue: Option<bool>,
 }
 
-/// A quorum with too few reachable nodes. [`Quorum`](crate::Quorum) describes the fields.
+/// A quorum that a node does not hold. [`Quorum`](crate::Quorum) describes the fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostQuorum {
     pub(crate) visible: usize,
     pub(crate) needed: usize,
     pub(crate) total: usize,
+    #[serde(default)]
+    pub(crate) has_fixed_size: bool,
+}
+
+/// More reachable nodes than the fixed size of their cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurplusNodes {
+    pub(crate) visible: usize,
+    pub(crate) size: usize,
 }
 
 /// A limit that the records of keyed calls have almost reached.

@@ -8,7 +8,12 @@ use std::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{CallTree, Cause, ServerStatus, diagnosis::states::full_limit, graph::CallGraph, is_in};
+use super::{
+    CallTree, Cause, ServerStatus,
+    diagnosis::states::{full_limit, quorum_problem},
+    graph::CallGraph,
+    is_in,
+};
 
 /// The id, the name and the report of a worker.
 pub type Reading = (Uuid, String, ServerStatus);
@@ -68,24 +73,52 @@ impl Survey {
             // The calls that fill a limit may never end, and then have no row.
             let is_in_tree =
                 |method: &str| is_in(method, name) || tree.methods.iter().any(|row| row.method == method);
-            tree.causes.extend(self.full_limits(is_in_tree));
+            let (full_limits, mut states) = (self.full_limits(is_in_tree), self.worker_states(is_in_tree));
+
+            // The cause of failing calls can include the state.
+            states.retain(|state| {
+                !tree.causes.iter().any(|cause| cause.problem.text.contains(&state.problem.text))
+            });
+            tree.causes.extend(full_limits.into_iter().chain(states));
         }
         tree
     }
 
     /// Returns the full limits of the workers that serve a selected method.
     pub fn full_limits(&self, is_selected: impl Fn(&str) -> bool) -> Vec<Cause> {
-        let causes = self.0.iter().filter_map(|((worker, _), reports)| {
-            let (_, status) = reports.back()?;
-            let method = status.methods.keys().find(|method| is_selected(method))?;
-
-            let cause = |limit| Cause {
+        let causes = self.serving(is_selected).flat_map(|(worker, method, status)| {
+            status.full_limits.iter().map(|limit| Cause {
                 method: method.clone(),
                 workers: vec![worker.clone()],
                 problem: full_limit(limit),
-            };
-            Some(status.full_limits.iter().map(cause))
+            })
         });
-        causes.flatten().collect()
+        causes.collect()
+    }
+
+    /// Returns the problems that need no call to show, each with all workers that have it.
+    fn worker_states(&self, is_selected: impl Fn(&str) -> bool) -> Vec<Cause> {
+        let mut causes = BTreeMap::<String, Cause>::new();
+
+        for (worker, method, status) in self.serving(is_selected) {
+            if let Some(problem) = quorum_problem(status) {
+                let text = problem.text.clone();
+                let new = Cause { method: method.clone(), workers: Vec::new(), problem };
+                causes.entry(text).or_insert(new).workers.push(worker.clone());
+            }
+        }
+        causes.into_values().collect()
+    }
+
+    /// Returns the workers that serve a selected method, each with the first such method and its last report.
+    fn serving(
+        &self,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = (&String, &String, &ServerStatus)> {
+        self.0.iter().filter_map(move |((worker, _), reports)| {
+            let (_, status) = reports.back()?;
+            let method = status.methods.keys().find(|method| is_selected(method))?;
+            Some((worker, method, status))
+        })
     }
 }

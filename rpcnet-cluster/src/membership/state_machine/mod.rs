@@ -461,6 +461,10 @@ impl Membership {
         self.partitions.quorum()
     }
 
+    pub(crate) fn quorum_rule(&self) -> &QuorumRule {
+        &self.quorum_rule
+    }
+
     /// Returns when the quorum is no longer held unless this node receives another input: two heartbeat intervals after the
     /// last tick. If this time passes, the node was paused, and the other nodes may have continued without it.
     pub fn quorum_expires_at(&self) -> Option<Instant> {

@@ -12,9 +12,9 @@ use rpcnet::{
 use super::{
     CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names,
     requests::{open_requests, unfinished_requests},
-    states::{certificate_problem, full_limit},
+    states::{certificate_problem, full_limit, quorum_problem},
 };
-use crate::status::{FullStore, LostQuorum};
+use crate::status::FullStore;
 
 /// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
 const APP_ERROR_SHARE_MAX: f64 = 0.5;
@@ -60,7 +60,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         }
         problems.extend(access_problems(server, evidence));
         problems.extend(server.full_limits.iter().map(full_limit));
-        problems.extend(server.lost_quorum.map(LostQuorum::problem));
+        problems.extend(quorum_problem(server));
         problems.extend(store_problem(server));
         problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
         problems.extend(server.open_requests.iter().filter_map(open_requests));
