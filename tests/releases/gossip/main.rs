@@ -74,8 +74,7 @@ fn main() -> ExitCode {
     let mut has_two_majorities = false;
     for seed in 0..argument(3).expect("the third argument is the number of seeds") {
         let scenario = argument(1).expect("the first argument is a scenario");
-        let config =
-            SimulationConfig { scenario, node_count: argument(4), seed, loss: None, records_events: false };
+        let config = SimulationConfig { scenario, node_count: argument(4), seed, ..Default::default() };
 
         let result = gossip::run::<Mixed>(&config).expect("the scenario exists");
         has_two_majorities |= result.two_majorities > 0;

@@ -1,5 +1,6 @@
 //! The interface between the simulator and a membership protocol.
 
+use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use super::partition_tracker::PartitionReport;
@@ -21,6 +22,8 @@ pub struct ProcessConfig {
     pub started_at_millis: u64,
     /// The cluster of the process. Nodes of different clusters must not accept each other.
     pub cluster: u32,
+    /// The most processes that run at once, if the quorum is a share of this number.
+    pub fixed_size: Option<NonZeroUsize>,
 }
 
 /// A membership protocol without sockets and clocks.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use rpcnet_cluster::QuorumRule;
 use rpcnet_cluster::membership::{
     ClusterEvent, Generation, Membership, MembershipConfig, MembershipOutput, Node, NodeId, NodeIdentity,
     NodeState, RecordPool, StreamFailure, StreamRequestId,
@@ -41,7 +42,8 @@ impl ProtocolCore for Rpcnet {
     fn new(process: &ProcessConfig, pool: &RecordPool) -> Self {
         let generation = Generation(process.started_at_millis);
         let identity = NodeIdentity::new(node_id(process.node), generation, socket_addr(process.addr));
-        let config = MembershipConfig::new(format!("simulated-{}", process.cluster));
+        let rule = process.fixed_size.map(QuorumRule::FixedSize).unwrap_or_default();
+        let config = MembershipConfig::new(format!("simulated-{}", process.cluster)).quorum(rule);
         Self {
             membership: Membership::with_record_pool(identity, config, process.seed, pool),
             open_requests: BTreeMap::new(),

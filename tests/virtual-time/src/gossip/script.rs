@@ -1,5 +1,6 @@
 //! A scenario as data: a list of actions with delays.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// A scenario for a number of nodes and a seed.
@@ -18,6 +19,8 @@ pub struct Script {
     /// Two nodes whose processes both use the id of the first one. Each side of a split then counts this id, so both sides may
     /// hold the quorum.
     pub nodes_with_same_id: Option<[u32; 2]>,
+    /// The most processes that run at once, if the quorum is a share of this number.
+    pub fixed_size: Option<NonZeroUsize>,
     /// The steps in order.
     pub steps: Vec<ScriptStep>,
 }

@@ -101,6 +101,7 @@ impl<C: ProtocolCore> Simulation<C> {
                 seed,
                 started_at_millis,
                 cluster,
+                fixed_size: self.script.fixed_size,
             },
             &self.shared,
         );

@@ -87,8 +87,7 @@ pub(crate) fn simulated_range(
             scenario: scenario.to_owned(),
             node_count: Some(NODE_COUNT),
             seed,
-            loss: None,
-            records_events: false,
+            ..Default::default()
         };
         let Some(time) = metric(&run::<Rpcnet>(&config)?) else { continue };
         range = Some(match range {

@@ -18,6 +18,9 @@ pub(crate) struct Args {
     /// The share of lost datagrams, from 0 to below 1
     #[arg(long, value_parser = parse_share)]
     loss: Option<f64>,
+    /// Use the number of nodes as the fixed size of the quorum
+    #[arg(long)]
+    fixed_size: bool,
     /// Run one seed
     #[arg(long, overrides_with = "seeds")]
     seed: Option<u64>,
@@ -55,6 +58,7 @@ impl Args {
             seed,
             loss: self.loss,
             records_events: self.event_log.is_some(),
+            has_fixed_size: self.fixed_size,
         }
     }
 
@@ -62,8 +66,9 @@ impl Args {
     pub(crate) fn repeat_command(&self, result: &SimulationResult) -> String {
         let nodes = self.nodes.map_or(String::new(), |nodes| format!(" --nodes {nodes}"));
         let loss = self.loss.map_or(String::new(), |loss| format!(" --loss {loss}"));
+        let size = if self.fixed_size { " --fixed-size" } else { "" };
         format!(
-            "cargo run --release -p rpcnet-simulators --bin simulate --{nodes} --scenario {} --seed {}{loss}",
+            "cargo run --release -p rpcnet-simulators --bin simulate --{nodes} --scenario {} --seed {}{loss}{size}",
             result.scenario, result.seed
         )
     }

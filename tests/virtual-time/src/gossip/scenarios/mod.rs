@@ -10,12 +10,13 @@ mod platforms;
 mod splits;
 mod unhealthy_nodes;
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use super::script::{Script, ScriptAction};
 
 /// The parameters of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SimulationConfig {
     /// The name of the scenario, one of [`SCENARIOS`].
     pub scenario: String,
@@ -28,6 +29,8 @@ pub struct SimulationConfig {
     pub loss: Option<f64>,
     /// Whether to record [`SimulationResult::event_log`](super::SimulationResult::event_log).
     pub records_events: bool,
+    /// Whether the number of nodes is the fixed size of the quorum. Otherwise the nodes use the default rule.
+    pub has_fixed_size: bool,
 }
 
 /// The names and descriptions of all scenarios.
@@ -137,12 +140,14 @@ pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
         "reused-addresses" => platforms::reused_addresses(nodes, loss, &mut rng),
         "chaos" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfOneNode),
         "chaos-groups" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfGroups),
-        "chaos-new-ids" => new_ids::chaos_with_new_ids(nodes, loss, &mut rng),
+        "chaos-new-ids" => new_ids::chaos_with_new_ids(nodes, loss, &mut rng, config.has_fixed_size),
         "replaced" => new_ids::replaced(nodes, loss, &mut rng),
         "replaced-in-split" => new_ids::replaced_in_split(nodes, loss, &mut rng),
         other => return Err(format!("unknown scenario `{other}`")),
     };
-    Ok(script)
+
+    let fixed_size = if config.has_fixed_size { NonZeroUsize::new(nodes) } else { None };
+    Ok(Script { fixed_size, ..script })
 }
 
 /// Starts all nodes, waits until they see each other, and lets the cluster run for 13 s before the actual scenario.

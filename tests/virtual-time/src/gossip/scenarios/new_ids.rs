@@ -26,7 +26,7 @@ pub(super) fn replaced(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script
 }
 
 /// The majority of a split shrinks slowly to one node, which may be draining. The minority sees a successor of each killed node, and must
-/// not get a second quorum.
+/// not get a second quorum. With a fixed size, the quorum moves to that side.
 pub(super) fn replaced_in_split(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
     let count = rng.usize((nodes / 2 + 1).min(nodes - 1)..nodes);
     let mut majority = random_nodes(rng, nodes, count);
@@ -52,8 +52,14 @@ pub(super) fn replaced_in_split(nodes: usize, loss: Option<f64>, rng: &mut Rng) 
 
 /// The faults of `chaos`. A restarted process gets an unused address, or any address whose process has ended.
 ///
-/// The quorum need not return: a lost majority that restarts at new addresses looks like the other side of a partition.
-pub(super) fn chaos_with_new_ids(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
+/// The quorum must return only with a fixed size. Otherwise a lost majority that restarts at new addresses looks like the other side of a
+/// partition.
+pub(super) fn chaos_with_new_ids(
+    nodes: usize,
+    loss: Option<f64>,
+    rng: &mut Rng,
+    has_fixed_size: bool,
+) -> Script {
     let mut script = chaos(nodes, loss, rng, Splits::OfOneNode);
     let faults = script.steps.split_off(settled_script(nodes, loss).steps.len());
 
@@ -63,6 +69,9 @@ pub(super) fn chaos_with_new_ids(nodes: usize, loss: Option<f64>, rng: &mut Rng)
 
     for ScriptStep { delay, action } in faults {
         script = script.then(delay, ScriptAction::NoAction);
+        if matches!(action, ScriptAction::RequireConvergence) && !has_fixed_size {
+            continue;
+        }
         let (ScriptAction::Start(restarted) | ScriptAction::RestartAtNewAddress(restarted)) = &action else {
             script = script.at_once(hosts.translate(action));
             continue;
@@ -132,7 +141,6 @@ impl Hosts {
                     |&(from, to)| nodes_of(from).flat_map(move |from| nodes_of(to).map(move |to| (from, to)));
                 *links = links.iter().flat_map(pairs).collect();
             }
-            ScriptAction::RequireConvergence => return ScriptAction::NoAction,
             _ => {}
         }
         action

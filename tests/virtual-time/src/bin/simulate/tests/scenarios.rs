@@ -7,8 +7,7 @@ pub(crate) fn simulate<C: ProtocolCore>(scenario: &str, nodes: usize, seed: u64)
         scenario: scenario.into(),
         node_count: Some(nodes),
         seed,
-        loss: None,
-        records_events: false,
+        ..Default::default()
     })
     .unwrap()
 }
@@ -102,12 +101,7 @@ fn two_processes_with_the_same_id_do_not_cause_failures_without_end() {
 
 #[test]
 fn an_unknown_scenario_is_rejected() {
-    let config = SimulationConfig {
-        scenario: "unknown".into(),
-        node_count: Some(5),
-        seed: 1,
-        loss: None,
-        records_events: false,
-    };
+    let config =
+        SimulationConfig { scenario: "unknown".into(), node_count: Some(5), seed: 1, ..Default::default() };
     assert!(run::<Rpcnet>(&config).is_err());
 }
