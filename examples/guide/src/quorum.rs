@@ -5,8 +5,7 @@
 // ANCHOR: gate
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rpcnet::prelude::*;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Ledger {
@@ -40,19 +39,11 @@ async fn main() -> rpcnet::Result<()> {
 }
 // ANCHOR_END: gate
 
-use std::{num::NonZeroUsize, time::Duration};
+use std::time::Duration;
 
 use rpcnet_app::{AppBuilder, testkit::*};
-use rpcnet_cluster::{ClusterEvent, ClusterMembership, QuorumRule};
+use rpcnet_cluster::{ClusterEvent, ClusterMembership};
 use tokio::time::sleep;
-
-async fn require_three_nodes() -> rpcnet::Result<App> {
-    // ANCHOR: rule
-    let rule = QuorumRule::AtLeast(NonZeroUsize::try_from(3)?); // for a cluster of five nodes
-    let app = App::from_env()?.quorum_gate().with_node(|node| node.quorum(rule)).bind().await?;
-    // ANCHOR_END: rule
-    Ok(app)
-}
 
 // ANCHOR: method
 struct CheckedLedger {
@@ -83,9 +74,10 @@ async fn ledger_app(settings: AppBuilder) -> rpcnet::Result<App> {
 #[tokio::test(start_paused = true)]
 async fn a_worker_in_the_minority_accepts_no_deposit() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(1);
-    cluster.app("a").start(ledger_app).await?;
-    cluster.app("b").start(ledger_app).await?;
-    let c = cluster.app("c").start(ledger_app).await?;
+    let start = |label| cluster.app(label).var("RPCNET_CLUSTER_SIZE", 3).start(ledger_app);
+    start("a").await?;
+    start("b").await?;
+    let c = start("c").await?;
     let ledger = LedgerClient::new(c.client());
     sleep(Duration::from_secs(30)).await; // virtual time: the test does not wait
 
