@@ -1,7 +1,7 @@
 //! The service of the book's tutorial. The book includes the sections between the `ANCHOR` comments.
 
 // ANCHOR: service
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 pub mod worker;

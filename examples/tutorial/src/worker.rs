@@ -3,7 +3,7 @@
 // ANCHOR: worker
 use std::{sync::Mutex, time::Duration};
 
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 
 use crate::{Compute, ComputeError, Squared};
 

@@ -3,7 +3,7 @@
 // ANCHOR: test
 use std::time::Duration;
 
-use rpcnet_app::{App, AppBuilder, testkit::*};
+use rpcnet_app::prelude::*;
 use sums::{ComputeClient, ComputeServer, worker::Worker};
 
 async fn worker(settings: AppBuilder) -> rpcnet::Result<App> {

@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{BufRead, BufReader, Lines},
     path::Path,
-    process::{Child, ChildStdout, Command, Output, Stdio},
+    process::{Child, ChildStderr, ChildStdout, Command, Output, Stdio},
 };
 
 /// A running program of the tutorial. It is killed when this value is dropped.
@@ -18,11 +18,6 @@ impl RunningProgram {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program starts");
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         Self { child, lines }
-    }
-
-    /// Returns the next line of its output.
-    fn next_line(&mut self) -> String {
-        self.lines.next().expect("the program is running").expect("the output is UTF-8")
     }
 
     /// Skips at most 60 lines until one matches, and returns it.
@@ -52,9 +47,38 @@ impl Drop for RunningProgram {
     }
 }
 
-/// Returns the last word of a line, which is the address on which a program listens.
-fn last_word(line: &str) -> String {
-    line.rsplit(' ').next().unwrap_or_default().to_owned()
+/// Returns the command for a program that has only these variables.
+fn command(program: &str, vars: &[(&str, &str)]) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().envs(system_root()).envs(vars.iter().copied());
+    command
+}
+
+/// A worker that is ready for calls.
+struct Worker {
+    program: RunningProgram,
+    /// The log line with its addresses.
+    ready_line: String,
+    /// Stays open, so that the worker can write further lines.
+    _log: Lines<BufReader<ChildStderr>>,
+}
+
+impl Worker {
+    fn start(label: &str, seed: &str) -> Self {
+        let vars = [("RPCNET_LABEL", label), ("RPCNET_SEEDS", seed)];
+        let mut program =
+            RunningProgram::start(command(env!("CARGO_BIN_EXE_worker"), &vars).stderr(Stdio::piped()));
+
+        let mut log = BufReader::new(program.child.stderr.take().expect("stderr is piped")).lines();
+        let ready_line = log.by_ref().map_while(Result::ok).find(|line| line.contains("worker is ready"));
+        Self { program, ready_line: ready_line.expect("the worker starts"), _log: log }
+    }
+
+    /// Returns the address of the port `rpc` or `gossip`.
+    fn address(&self, port: &str) -> String {
+        let (_, rest) = self.ready_line.split_once(&format!(" {port}=")).expect("the log has the port");
+        rest.split(' ').next().unwrap_or_default().to_owned()
+    }
 }
 
 fn crate_dir() -> &'static Path {
@@ -76,32 +100,34 @@ fn assert_output(shown: &str, output: &Output, address: &str) {
 
 #[test]
 fn the_first_programs_print_what_the_book_shows() {
-    let mut server = RunningProgram::start(Command::new(env!("CARGO_BIN_EXE_server")).arg("127.0.0.1:0"));
-    let address = last_word(&server.next_line());
-    let run = |program, address: &str| Command::new(program).arg(address).output().unwrap();
-    assert_output("client.txt", &run(env!("CARGO_BIN_EXE_client"), &address), &address);
-    assert_output("trouble.txt", &run(env!("CARGO_BIN_EXE_trouble"), &address), &address);
-    server.kill();
-    assert_output("refused.txt", &run(env!("CARGO_BIN_EXE_client"), &address), &address);
-    assert_output("plaintext.txt", &run(env!("CARGO_BIN_EXE_server"), "0.0.0.0:7001"), &address);
+    let mut ann = Worker::start("ann", "");
+    let address = ann.address("rpc");
+    let run = |program, var| command(program, &[var, ("RUST_LOG", "off")]).output().unwrap();
+    let seed = ("RPCNET_RPC_SEEDS", &*address);
+
+    assert_output("client.txt", &run(env!("CARGO_BIN_EXE_client"), seed), &address);
+    assert_output("trouble.txt", &run(env!("CARGO_BIN_EXE_trouble"), seed), &address);
+
+    ann.program.kill();
+    assert_output("refused.txt", &run(env!("CARGO_BIN_EXE_client"), seed), &address);
+
+    let all_interfaces = ("RPCNET_RPC_ADDRESS", "0.0.0.0:7001");
+    assert_output("plaintext.txt", &run(env!("CARGO_BIN_EXE_worker"), all_interfaces), &address);
 }
 
 #[test]
 fn calls_go_on_when_a_worker_is_killed() {
-    let node = |program: &str, label: &str, seed: &str| {
-        let vars = [("RPCNET_LABEL", label), ("RPCNET_SEEDS", seed), ("RUST_LOG", "off")];
-        RunningProgram::start(Command::new(program).env_clear().envs(system_root()).envs(vars))
-    };
-    let mut ann = node(env!("CARGO_BIN_EXE_worker"), "ann", "");
-    let seed = last_word(&ann.next_line());
-    let mut bob = node(env!("CARGO_BIN_EXE_worker"), "bob", &seed);
-    let _cyd = node(env!("CARGO_BIN_EXE_worker"), "cyd", &seed);
-    let mut calls = node(env!("CARGO_BIN_EXE_calls"), "caller", &seed);
-    calls
-        .wait_for_line(|line| ["ann", "bob", "cyd"].iter().all(|name| line.contains(&format!("\"{name}\""))));
-    bob.kill();
-    calls.wait_for_line(|line| line == "bob failed");
-    let answered = calls.wait_for_line(|line| line.starts_with("answered"));
+    let ann = Worker::start("ann", "");
+    let mut bob = Worker::start("bob", &ann.address("gossip"));
+    let _cyd = Worker::start("cyd", &ann.address("gossip"));
+
+    let vars = [("RPCNET_RPC_SEEDS", &*ann.address("rpc")), ("RUST_LOG", "off")];
+    let mut calls = RunningProgram::start(&mut command(env!("CARGO_BIN_EXE_calls"), &vars));
+    let has = |line: &str, name: &str| line.contains(&format!("\"{name}\""));
+    calls.wait_for_line(|line| has(line, "ann") && has(line, "bob") && has(line, "cyd"));
+
+    bob.program.kill();
+    let answered = calls.wait_for_line(|line| has(line, "ann") && !has(line, "bob") && has(line, "cyd"));
     assert!(answered.ends_with("failed 0"), "{answered}");
 }
 

@@ -3,17 +3,14 @@
 // ANCHOR: client
 use std::{collections::BTreeMap, time::Duration};
 
-use rpcnet_app::{
-    App,
-    cluster::{ClusterEvent, LoadBalancing},
-};
+use rpcnet_app::{cluster::LoadBalancing, prelude::*};
 use sums::ComputeClient;
 use tokio::sync::mpsc;
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
-    let app = App::from_env()?.balancing(LoadBalancing::LeastConnections).join().await?;
-    let compute = ComputeClient::new(app.client());
+    let workers = App::from_env()?.balancing(LoadBalancing::LeastConnections).connect().await?;
+    let compute = ComputeClient::new(workers);
     // ANCHOR_END: client
 
     // ANCHOR: callers
@@ -26,9 +23,7 @@ async fn main() -> rpcnet::Result<()> {
     // ANCHOR_END: callers
 
     // ANCHOR: loop
-    let mut events = app.node().subscribe();
     let mut second = tokio::time::interval(Duration::from_secs(1));
-    let mut stop = std::pin::pin!(tokio::signal::ctrl_c());
     let (mut answered, mut failed) = (BTreeMap::<String, u32>::new(), 0);
     loop {
         tokio::select! {
@@ -39,24 +34,8 @@ async fn main() -> rpcnet::Result<()> {
                     println!("a call failed: {error}");
                 }
             },
-            Some(event) = events.recv() => print_event(&event),
             _ = second.tick() => println!("answered {:?}, failed {failed}", std::mem::take(&mut answered)),
-            _ = &mut stop => break,
         }
-    }
-    app.node().leave().await;
-    Ok(())
-}
-
-/// Prints a change of the cluster.
-fn print_event(event: &ClusterEvent) {
-    match event {
-        ClusterEvent::NodeJoined(node) => println!("{} joined", node.label),
-        ClusterEvent::NodeSuspected { node, .. } => println!("{} is suspected", node.label),
-        ClusterEvent::NodeFailed(node) => println!("{} failed", node.label),
-        ClusterEvent::NodeRecovered(node) => println!("{} recovered", node.label),
-        ClusterEvent::NodeLeft(node) => println!("{} left", node.label),
-        _ => {}
     }
 }
 // ANCHOR_END: loop

@@ -3,13 +3,13 @@
 // ANCHOR: own-error
 use std::time::Duration;
 
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use sums::{ComputeClient, ComputeError};
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
-    let address = std::env::args().nth(1).unwrap_or("127.0.0.1:7001".into());
-    let compute = ComputeClient::connect(address).await?;
+    let workers = App::from_env()?.connect().await?;
+    let compute = ComputeClient::new(workers.clone());
 
     // The method returns an error.
     match compute.square(i64::MAX).await {
@@ -27,21 +27,21 @@ async fn main() -> rpcnet::Result<()> {
         Ok(total) => println!("not expected: {total}"),
     }
 
-    // Retries with the same id: the server adds 5 only once.
+    // Retries with the same id: the worker adds 5 only once.
     println!("the total is {}", compute.add(id, 5).await?);
     println!("the total is {}", compute.add(id, 5).await?);
     // ANCHOR_END: deadline
 
-    // ANCHOR: unreachable
-    // No server is listening on port 1. With `connect_lazy`, the first call opens the connection.
-    let unreachable = ComputeClient::new(Channel::builder("127.0.0.1:1").connect_lazy());
-    match unreachable.square(3).await {
+    // ANCHOR: no-worker
+    // No worker has the tag `gpu`.
+    let on_gpus = ComputeClient::new(workers.select("gpu")?);
+    match on_gpus.square(3).await {
         Err(error) => println!("{error}\nsquaring failed: {}", describe_error(&error)),
         Ok(squared) => println!("not expected: {squared:?}"),
     }
     Ok(())
 }
-// ANCHOR_END: unreachable
+// ANCHOR_END: no-worker
 
 // ANCHOR: describe
 /// Describes whether the call can be retried.
