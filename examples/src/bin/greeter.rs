@@ -1,6 +1,5 @@
 //! A complete worker. Environment variables add seeds, mutual TLS and a shared store.
 
-// ANCHOR: program
 use rpcnet_app::prelude::*;
 
 #[rpc_trait]
@@ -28,4 +27,3 @@ async fn main() -> rpcnet::Result<()> {
     Ok(())
 }
 // ANCHOR_END: main
-// ANCHOR_END: program

@@ -17,6 +17,16 @@ fn assert_output(name: &str, program: &str) {
 }
 
 #[test]
+fn quickstart_prints_the_response_in_the_readme_of_the_repository() {
+    let output = Command::new(env!("CARGO_BIN_EXE_quickstart")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let (_, rest) = include_str!("../../../README.md").split_once("--bin quickstart").unwrap();
+    let (_, comment) = rest.lines().next().unwrap().split_once("# prints ").unwrap();
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{comment}\n"));
+}
+
+#[test]
 fn hello() {
     assert_output("hello", env!("CARGO_BIN_EXE_hello"));
 }

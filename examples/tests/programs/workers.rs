@@ -297,7 +297,7 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
     billing
         .env_clear()
         .envs(system_root())
-        .envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_SEEDS", worker.address("rpc"))]);
+        .envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_RPC_SEEDS", worker.address("rpc"))]);
     let billed = async {
         // The job writes the ledger in the background.
         while billing.output().await.unwrap().stdout != b"{\"tenants/acme\": 1, \"tenants/globex\": 1}\n" {}
