@@ -49,7 +49,7 @@
 //! #     async fn hello(&self, name: String) -> rpcnet::Result<String>;
 //! # }
 //! # async fn example() -> rpcnet::Result<()> {
-//! let workers = App::from_env()?.connect().await?; // `RPCNET_SEEDS` is the RPC address of a worker
+//! let workers = App::from_env()?.connect().await?; // `RPCNET_RPC_SEEDS` is the RPC address of a worker
 //! let greeter = GreeterClient::new(workers);
 //! println!("{}", greeter.hello("world".to_owned()).await?);
 //! # Ok(()) }

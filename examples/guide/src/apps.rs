@@ -3,7 +3,7 @@
 use std::{future::pending, net::IpAddr, time::Duration};
 
 use rpcnet::transport::memory::MemoryNetwork;
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 
 pub(crate) fn ip(host: u8) -> IpAddr {
     [10, 0, 0, host].into()

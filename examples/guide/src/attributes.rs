@@ -8,7 +8,8 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::{InProcessChannel, Reason, Service, prelude::*};
+use rpcnet::{InProcessChannel, Service};
+use rpcnet_app::prelude::*;
 use tokio::sync::Notify;
 
 // ANCHOR: trait

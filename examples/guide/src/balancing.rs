@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
-use rpcnet_app::App;
-use rpcnet_cluster::{Balancer, ClusterMembership, LoadBalancing, ResilientClient};
+use rpcnet::transport::memory::MemoryNetwork;
+use rpcnet_app::prelude::*;
+use rpcnet_cluster::{Balancer, ClusterMembership, LoadBalancing};
 
 use crate::apps;
 

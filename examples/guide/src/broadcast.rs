@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
-use rpcnet_cluster::ResilientClient;
+use rpcnet::transport::memory::MemoryNetwork;
+use rpcnet_app::prelude::*;
 
 use crate::apps;
 

@@ -5,8 +5,7 @@
 // ANCHOR: program
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Orders {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
-use rpcnet_app::App;
+use rpcnet::transport::memory::MemoryNetwork;
+use rpcnet_app::prelude::*;
 
 use crate::apps;
 
@@ -46,7 +46,7 @@ impl Orders for OrdersService {
 // ANCHOR_END: not_executed
 
 // ANCHOR: dashboard
-use rpcnet_app::cluster::{ResilientClient, health_dashboard};
+use rpcnet_app::cluster::health_dashboard;
 
 /// Returns a line for each method that this client no longer sends to a worker.
 fn ejections(client: &ResilientClient) -> Vec<String> {

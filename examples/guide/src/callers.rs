@@ -3,10 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use futures_util::{Stream, StreamExt, stream};
-use rpcnet::prelude::*;
 use rpcnet_app::{
-    App, AppBuilder,
-    cluster::{ListedWorker, LoadBalancing, ResilientClient},
+    cluster::{ListedWorker, LoadBalancing},
+    prelude::*,
 };
 
 // ANCHOR: worker
@@ -43,7 +42,7 @@ async fn start_worker() -> rpcnet::Result<String> {
 
 #[tokio::test]
 async fn a_caller_needs_one_address() -> rpcnet::Result<()> {
-    let settings = App::from_vars([("RPCNET_SEEDS", start_worker().await?)])?;
+    let settings = App::from_vars([("RPCNET_RPC_SEEDS", start_worker().await?)])?;
     let greeter = GreeterClient::new(settings.connect().await?);
 
     assert_eq!(greeter.hello("world".to_owned()).await?, "Hello, world!");
@@ -70,7 +69,7 @@ fn check_list(client: &ResilientClient) -> Result<(), String> {
 
 #[tokio::test]
 async fn a_caller_has_the_settings_of_a_member() -> rpcnet::Result<()> {
-    let vars = [("RPCNET_SEEDS", start_worker().await?)];
+    let vars = [("RPCNET_RPC_SEEDS", start_worker().await?)];
 
     assert_eq!(greet(App::from_vars(vars.clone())?).await?, "Hello, world!");
     Ok(check_list(&App::from_vars(vars)?.connect().await?)?)

@@ -1,6 +1,7 @@
 //! A change of a message, its check, and the calls during the upgrade.
 
-use rpcnet::{InProcessChannel, prelude::*, schema::Schema};
+use rpcnet::InProcessChannel;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use self::v2::OrdersClient;

@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::{Metadata, TraceContext, prelude::*};
+use rpcnet::{Metadata, TraceContext};
+use rpcnet_app::prelude::*;
 use tokio::sync::Notify;
 
 #[rpc_trait]

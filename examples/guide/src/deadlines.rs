@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::{InProcessChannel, Reason, prelude::*};
+use rpcnet::InProcessChannel;
+use rpcnet_app::prelude::*;
 use tokio::time::{Instant, sleep};
 
 // ANCHOR: method

@@ -3,7 +3,7 @@
 #![expect(dead_code, reason = "it reads the environment, which a test cannot set")]
 
 use rpcnet::layer::TraceLayer;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 async fn bind_with_own_subscriber() -> rpcnet::Result<App> {
     // ANCHOR: trace-layer

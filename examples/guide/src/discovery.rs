@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rpcnet::transport::memory::MemoryNetwork;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use rpcnet_cluster::ClusterEvent;
 
 use crate::apps;

@@ -2,9 +2,9 @@
 
 use std::{io, time::Duration};
 
-use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
-use rpcnet_app::{App, AppBuilder, testkit::*};
-use rpcnet_cluster::{CircuitBreaker, CircuitError, FailedAttempts, ResilientClient};
+use rpcnet::transport::memory::MemoryNetwork;
+use rpcnet_app::prelude::*;
+use rpcnet_cluster::{CircuitBreaker, CircuitError, FailedAttempts};
 
 use crate::apps;
 

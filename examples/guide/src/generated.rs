@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rpcnet_app::App;
-
 // ANCHOR: trait
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
@@ -58,7 +56,7 @@ async fn serve(balances: BTreeMap<String, u64>) -> rpcnet::Result<()> {
 
 #[tokio::test]
 async fn a_caller_gets_results_and_typed_errors() -> rpcnet::Result<()> {
-    let settings = App::from_vars([("RPCNET_SEEDS", start_worker().await?)])?;
+    let settings = App::from_vars([("RPCNET_RPC_SEEDS", start_worker().await?)])?;
 
     // ANCHOR: call
     let accounts = AccountsClient::new(settings.connect().await?); // `settings` is `App::from_env()?`

@@ -1,7 +1,6 @@
 //! Calls with HTTP and JSON to a worker and to a gateway.
 
-use rpcnet::{prelude::*, schema::Schema};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -9,8 +9,8 @@ use axum::{
     middleware::{Next, from_fn_with_state},
     response::Response,
 };
-use rpcnet::{Identity, prelude::*};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet::Identity;
+use rpcnet_app::prelude::*;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},

@@ -1,10 +1,9 @@
-//! The worker in the introduction.
+//! The worker and the caller in the introduction. `callers.rs` runs the same code.
 
 #![expect(dead_code, reason = "it reads the environment, which a test cannot set")]
 
 // ANCHOR: worker
-use rpcnet::prelude::*;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Greeter {
@@ -27,3 +26,11 @@ async fn main() -> rpcnet::Result<()> {
     Ok(())
 }
 // ANCHOR_END: worker
+
+async fn greet() -> rpcnet::Result<()> {
+    // ANCHOR: client
+    let greeter = GreeterClient::new(App::from_env()?.connect().await?); // calls all workers of `Greeter`
+    println!("{}", greeter.hello("world".to_owned()).await?);
+    // ANCHOR_END: client
+    Ok(())
+}

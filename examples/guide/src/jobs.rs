@@ -8,8 +8,7 @@ use std::{
 };
 
 use axum::{Router, routing::post};
-use rpcnet::rpc_trait;
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},

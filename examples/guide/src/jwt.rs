@@ -12,7 +12,7 @@ use jsonwebtoken::{
 };
 use ring::hmac;
 use rpcnet::Identity;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::tenants::{TestCluster, post, serve};

@@ -1,6 +1,6 @@
 //! The example code of the chapter on gossip keys.
 
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use rpcnet_cluster::{Key, KeyError, Keyring};
 
 #[expect(dead_code, reason = "it reads the environment, which a test cannot set")]

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use rpcnet_app::{App, AppBuilder, testkit::*};
+use rpcnet_app::prelude::*;
 use rpcnet_cluster::lease::{Lease, Leases};
 use tokio::{sync::mpsc, time::sleep};
 

@@ -42,7 +42,6 @@ mod performance;
 mod quic;
 mod quorum;
 mod readiness;
-mod readme;
 mod recipes;
 mod registries;
 mod renaming;

@@ -1,7 +1,6 @@
 //! The example code of the chapter on the life of a call.
 
-use rpcnet::prelude::*;
-use rpcnet_app::cluster::ResilientClient;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::overview::{quiet_settings, run_and_connect};

@@ -5,8 +5,7 @@
 // ANCHOR: slots
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use tokio::time::sleep;
 
 #[rpc_trait]
@@ -50,7 +49,6 @@ async fn main() -> rpcnet::Result<()> {
 }
 // ANCHOR_END: slots
 
-use rpcnet::{Priority, Reason};
 use tokio::time::Instant;
 
 async fn render_or_placeholder(media: &MediaClient<AnyChannel>, scene: u64) -> rpcnet::Result<&'static str> {

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use rpcnet::{Service, prelude::*};
+use rpcnet::Service;
+use rpcnet_app::prelude::*;
 
 // ANCHOR: forms
 /// A supertrait. Only the server has it: clients cannot call its methods.

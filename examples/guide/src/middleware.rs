@@ -6,11 +6,10 @@ use std::{
 };
 
 use rpcnet::{
-    Executed, Idempotency, Identity, Metadata, Reason, Response, Status,
+    Idempotency, Identity, Metadata, Response,
     layer::{AuthorizeLayer, BearerLayer, ClientRequest, ServerRequest, TraceLayer},
-    prelude::*,
 };
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use tower::{Layer, Service, ServiceBuilder};
 
 #[rpc_trait]

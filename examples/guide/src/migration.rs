@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_app::{App, cluster::ResilientClient};
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

@@ -1,7 +1,6 @@
 //! The example code of the overview: a worker that calls another service, and a caller.
 
-use rpcnet::{AnyChannel, prelude::*};
-use rpcnet_app::{App, cluster::ResilientClient};
+use rpcnet_app::prelude::*;
 
 // ANCHOR: services
 #[rpc_trait]
@@ -60,7 +59,7 @@ pub(crate) async fn run_and_connect(app: App) -> rpcnet::Result<ResilientClient>
     let address = app.server().expect("a worker has a server").local_addr().to_string();
     tokio::spawn(app.run_until(std::future::pending()));
 
-    Ok(App::from_vars([("RPCNET_SEEDS", address)])?.connect().await?)
+    Ok(App::from_vars([("RPCNET_RPC_SEEDS", address)])?.connect().await?)
 }
 
 struct PriceList;

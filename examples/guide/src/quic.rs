@@ -1,12 +1,10 @@
 //! QUIC as a transport.
 
-use rpcnet::{
-    Channel, Server,
-    transport::{
-        quic::Quic,
-        tls::{Tls, development::CertificateAuthority},
-    },
+use rpcnet::transport::{
+    quic::Quic,
+    tls::{Tls, development::CertificateAuthority},
 };
+use rpcnet_app::prelude::*;
 
 #[tokio::test]
 async fn a_server_and_a_client() -> Result<(), Box<dyn std::error::Error>> {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rpcnet::transport::memory::MemoryNetwork;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use rpcnet_cluster::ClusterMembership;
 
 use crate::apps;

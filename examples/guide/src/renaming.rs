@@ -1,6 +1,7 @@
 //! A new name for a method and its argument.
 
-use rpcnet::{InProcessChannel, prelude::*};
+use rpcnet::InProcessChannel;
+use rpcnet_app::prelude::*;
 
 mod old {
     #[rpcnet::rpc_trait]

@@ -2,11 +2,8 @@
 
 use std::future::pending;
 
-use rpcnet::{
-    prelude::*,
-    requests::{RequestsClient, StepState},
-};
-use rpcnet_app::{App, AppBuilder, testkit::*};
+use rpcnet::requests::{RequestsClient, StepState};
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Checkout {

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet_app::{App, AppBuilder, testkit::*};
-
 // ANCHOR: trait
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]

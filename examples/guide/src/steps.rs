@@ -2,8 +2,7 @@
 
 use std::{fmt::Display, future::pending};
 
-use rpcnet::prelude::*;
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 use rpcnet_postgres::{PostgresStore, sqlx, test_server::TestPostgres};
 use serde::{Deserialize, Serialize};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rpcnet::{CallKind, Executed, Reason, Service, Status, StreamSender};
+use rpcnet::{CallKind, Service, StreamSender};
 
 // ANCHOR: trait
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Temperatures {

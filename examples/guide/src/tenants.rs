@@ -3,11 +3,8 @@
 use std::{collections::HashMap, fs, future::pending, net::SocketAddr, sync::Mutex, time::Duration};
 
 use axum::Router;
-use rpcnet::{
-    AnyChannel, Identity, Reason, Server, Status, layer::AuthorizeLayer, prelude::*, schema::Schema,
-    transport::tls::development::CertificateAuthority,
-};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet::{Identity, layer::AuthorizeLayer, transport::tls::development::CertificateAuthority};
+use rpcnet_app::prelude::*;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -220,7 +217,7 @@ async fn the_list_of_workers_uses_no_quota() -> rpcnet::Result<()> {
     let address = worker.server().ok_or("no server")?.local_addr().to_string();
     tokio::spawn(worker.run_until(pending()));
 
-    let client = App::from_vars([("RPCNET_SEEDS", &address)])?.connect().await?;
+    let client = App::from_vars([("RPCNET_RPC_SEEDS", &address)])?.connect().await?;
     assert_eq!(client.registry().worker_count(), 1);
 
     let channel = rpcnet::Channel::builder(&address).connect().await?;

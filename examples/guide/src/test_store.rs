@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::{Reason, prelude::*};
-use rpcnet_app::{App, AppBuilder, testkit::*};
+use rpcnet_app::prelude::*;
 use tokio::time::sleep;
 
 #[rpc_trait]

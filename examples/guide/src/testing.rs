@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 use tokio::time::sleep;
 
 #[rpc_trait]
@@ -47,8 +46,6 @@ async fn stock_app(settings: AppBuilder) -> rpcnet::Result<App> {
 // ANCHOR_END: app
 
 // ANCHOR: deployment
-use rpcnet_app::testkit::*;
-
 #[tokio::test(start_paused = true)]
 async fn no_call_fails_during_a_deployment() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(1);

@@ -2,8 +2,7 @@
 
 use std::future::pending;
 
-use rpcnet::{Reason, prelude::*};
-use rpcnet_app::{App, AppBuilder, cluster::QuorumRule};
+use rpcnet_app::{cluster::QuorumRule, prelude::*};
 
 use crate::tenants::TestCluster;
 

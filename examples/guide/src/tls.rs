@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use rpcnet::{
-    Reason,
-    transport::tls::{Tls, development::CertificateAuthority},
-};
+use rpcnet::transport::tls::{Tls, development::CertificateAuthority};
 use tempfile::TempDir;
 
 // ANCHOR: program
-use rpcnet::prelude::*;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 pub(crate) trait Bank {

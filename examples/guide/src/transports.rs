@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::{
-    CallOptions, Channel, Server,
-    transport::{memory::MemoryNetwork, quic::Quic},
-};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet::transport::{memory::MemoryNetwork, quic::Quic};
+use rpcnet_app::prelude::*;
 
 use crate::tls::{BankClient, BankServer, BankService, write_secrets};
 
@@ -32,7 +29,7 @@ async fn a_caller_reaches_a_worker_with_quic() -> rpcnet::Result<()> {
     };
 
     let worker = with_quic(App::from_vars([security("workers/bank")])?)?.bind().await?;
-    let seed = ("RPCNET_SEEDS", worker.server().expect("a worker has a server").local_addr().to_string());
+    let seed = ("RPCNET_RPC_SEEDS", worker.server().expect("a worker has a server").local_addr().to_string());
     tokio::spawn(worker.service(BankServer::new(BankService)).run_until(std::future::pending()));
 
     let caller = with_quic(App::from_vars([security("clients/shop"), seed])?)?;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_cluster::{Resilience, prelude::*, testkit::TestCluster};
+use rpcnet_app::prelude::*;
+use rpcnet_cluster::Resilience;
 
 // ANCHOR: service
 #[rpc_trait]

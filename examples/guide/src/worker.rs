@@ -1,6 +1,6 @@
 //! The settings of an app in code.
 
-use rpcnet_app::{App, cluster::LoadBalancing};
+use rpcnet_app::{cluster::LoadBalancing, prelude::*};
 
 #[expect(dead_code, reason = "it reads the environment")]
 async fn start() -> rpcnet::Result<App> {

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use redb::{ReadableTable as _, TableDefinition};
-use rpcnet::{CacheLimits, DrainReport, prelude::*, store::RedbStore};
-use rpcnet_app::{App, StartError};
+use rpcnet::{CacheLimits, DrainReport};
+use rpcnet_app::{StartError, prelude::*};
 use rpcnet_examples::log_only_errors;
 use tokio::{sync::oneshot, task::JoinHandle};
 

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use rpcnet::{
-    Executed, Idempotency, Reason, Status,
+    Idempotency,
     layer::{AuthorizeLayer, BearerLayer, TraceLayer},
-    prelude::*,
 };
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use rpcnet_examples::log_only_errors;
 use tower::ServiceBuilder;
 

@@ -2,8 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use rpcnet::{prelude::*, transport::tls::development::CertificateAuthority};
-use rpcnet_app::{App, cluster::Security};
+use rpcnet::transport::tls::development::CertificateAuthority;
+use rpcnet_app::{cluster::Security, prelude::*};
 use rpcnet_examples::log_only_errors;
 
 #[rpc_trait]
@@ -89,7 +89,7 @@ async fn main() -> rpcnet::Result<()> {
         let file = secrets.write(name, identity, &secrets.authority)?;
         let settings = App::from_vars([
             ("RPCNET_SECURITY", file.into_os_string()),
-            ("RPCNET_SEEDS", address.to_string().into()),
+            ("RPCNET_RPC_SEEDS", address.to_string().into()),
         ])?;
         let bank = BankClient::new(settings.connect().await?);
 

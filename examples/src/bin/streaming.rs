@@ -2,8 +2,8 @@
 
 use std::{process::Stdio, time::Duration};
 
-use rpcnet::{CallInvoker, prelude::*};
-use rpcnet_app::App;
+use rpcnet::CallInvoker;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},

@@ -23,7 +23,7 @@ use crate::output;
 
 const EXAMPLES: &str = "\
 Examples:
-  export RPCNET_SEEDS=10.0.0.5:7001 RPCNET_SECURITY=secrets/caller/security.toml
+  export RPCNET_RPC_SEEDS=10.0.0.5:7001 RPCNET_SECURITY=secrets/caller/security.toml
   rpcnet members
   rpcnet call Orders/place '{\"item\": \"lamp\"}'
   rpcnet why worker-2";

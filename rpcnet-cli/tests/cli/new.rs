@@ -102,7 +102,7 @@ fn compose_publishes_the_port_that_the_readme_gives_to_the_command() {
 
     let (readme, compose) = (read("README.md"), read("compose.yaml"));
     let (_, section) = readme.split_once("## Run containers").unwrap();
-    let seed = section.split_whitespace().find_map(|word| word.strip_prefix("RPCNET_SEEDS=")).unwrap();
+    let seed = section.split_whitespace().find_map(|word| word.strip_prefix("RPCNET_RPC_SEEDS=")).unwrap();
     let (_, port) = seed.split_once(':').unwrap();
 
     assert!(compose.contains(&format!("RPCNET_RPC_ADDRESS: \"0.0.0.0:{port}\"")), "{compose}");

@@ -3,7 +3,7 @@
 use std::{error::Error, time::Duration};
 
 use rpcnet::{HttpStatus, prelude::*, schema::Schema};
-use rpcnet_cluster::prelude::*;
+use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
 use rpcnet_http::HttpServer;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! A service that accepts only calls with a token.
 
-use rpcnet::{Code, layer::AuthorizeLayer, prelude::*};
-use rpcnet_app::App;
+use rpcnet::{Code, layer::AuthorizeLayer};
+use rpcnet_app::prelude::*;
 
 use super::when_ready;
 
@@ -30,7 +30,7 @@ async fn only_calls_with_a_valid_token_run() -> rpcnet::Result<()> {
     let app = settings.with_server(|server| server.layer(layer)).bind().await?;
     // ANCHOR_END: server
     let address = app.server().ok_or("no server")?.local_addr();
-    let settings = App::from_vars([("RPCNET_SEEDS", address.to_string())])?;
+    let settings = App::from_vars([("RPCNET_RPC_SEEDS", address.to_string())])?;
     tokio::spawn(app.service(OrdersServer::new(OrderService)).run_until(std::future::pending()));
 
     let token = "new-token";

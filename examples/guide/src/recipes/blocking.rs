@@ -1,7 +1,6 @@
 //! Calls workers from code that is not asynchronous.
 
-use rpcnet::CallError;
-use rpcnet_app::{App, AppBuilder, cluster::ResilientClient};
+use rpcnet_app::prelude::*;
 use tokio::runtime::{Builder, Runtime};
 
 use super::shop::{InventoryClient, InventoryServer, Warehouse};
@@ -36,7 +35,7 @@ fn a_synchronous_program_calls_a_worker() -> rpcnet::Result<()> {
     let address = app.server().expect("a worker has a server").local_addr().to_string();
     worker_runtime.spawn(app.service(InventoryServer::new(Warehouse(3))).run_until(std::future::pending()));
 
-    let inventory = BlockingInventory::connect(App::from_vars([("RPCNET_SEEDS", address)])?)?;
+    let inventory = BlockingInventory::connect(App::from_vars([("RPCNET_RPC_SEEDS", address)])?)?;
     assert_eq!(inventory.count("lamp")?, 3);
     Ok(())
 }

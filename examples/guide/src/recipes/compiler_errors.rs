@@ -1,8 +1,7 @@
 //! The forms that compile, for lines that new users often write differently.
 
 use anyhow::anyhow;
-use rpcnet::{Reason, Status, prelude::*};
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Orders {

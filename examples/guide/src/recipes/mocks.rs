@@ -1,7 +1,8 @@
 //! Tests a service with a fake and with a mock of the service that it calls.
 
 use mockall::predicate::eq;
-use rpcnet::{AnyChannel, InProcessChannel, prelude::*};
+use rpcnet::InProcessChannel;
+use rpcnet_app::prelude::*;
 
 use super::shop::{Desk, Inventory, InventoryClient, InventoryServer, Orders};
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]

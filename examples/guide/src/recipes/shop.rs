@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::{AnyChannel, prelude::*};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 pub(super) trait Inventory {

@@ -1,10 +1,7 @@
 //! A job that runs on one of several workers.
 
-use rpcnet_app::App;
-use rpcnet_cluster::{
-    lease::{Lease, LeaseError, Leases},
-    testkit::TestCluster,
-};
+use rpcnet_app::prelude::*;
+use rpcnet_cluster::lease::{Lease, LeaseError, Leases};
 use tokio::sync::{mpsc, oneshot};
 
 use super::shop::{InventoryServer, Warehouse, start_inventory};

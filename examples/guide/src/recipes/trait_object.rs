@@ -1,6 +1,7 @@
 //! Selects the implementation of a service at run time.
 
-use rpcnet::{AnyChannel, InProcessChannel, prelude::*};
+use rpcnet::InProcessChannel;
+use rpcnet_app::prelude::*;
 
 use super::shop::{InventoryClient, InventoryServer, Warehouse};
 

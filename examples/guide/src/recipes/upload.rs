@@ -9,7 +9,7 @@ use tokio::{
 };
 
 // ANCHOR: service
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Images {

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
 };
 
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 
 /// The addresses of a child process, which it prints to its standard output when it is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,11 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rpcnet::AppError;
-use rpcnet_app::{App, http::HttpServer};
+use rpcnet_app::{http::HttpServer, prelude::*};
 use rpcnet_cluster::{
-    ClusterEvent, ClusterMembership, LoadBalancing, MemberView, ResilientClient, WorkerRegistry,
-    health_dashboard, membership::DRAINING_TAG,
+    ClusterEvent, ClusterMembership, LoadBalancing, MemberView, WorkerRegistry, health_dashboard,
+    membership::DRAINING_TAG,
 };
 
 use crate::{

@@ -9,8 +9,7 @@ use std::{
     },
 };
 
-use bytes::Bytes;
-use rpcnet_app::App;
+use rpcnet_app::prelude::*;
 use tokio::task::JoinSet;
 
 use crate::{

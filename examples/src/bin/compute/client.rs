@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::{prelude::*, schema::Schema};
-use rpcnet_app::AppBuilder;
-use rpcnet_cluster::ResilientClient;
+use rpcnet_app::prelude::*;
 use rpcnet_examples::signal::stop_signal;
 use tokio::{task::JoinSet, time::Instant};
 

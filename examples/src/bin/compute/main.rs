@@ -6,7 +6,7 @@ mod memory;
 mod service;
 
 use clap::{Parser, Subcommand};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 
 use crate::service::{ComputeServer, ComputeService};
 

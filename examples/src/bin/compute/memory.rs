@@ -1,7 +1,7 @@
 //! The limits for the 512 MiB and the four threads in `deploy/kubernetes.yaml`.
 
 use rpcnet::Limits;
-use rpcnet_app::AppBuilder;
+use rpcnet_app::prelude::*;
 
 // ANCHOR: limits
 /// A quarter of the memory.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 pub(crate) trait Compute {

@@ -7,8 +7,8 @@ mod postgres;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::{DrainReport, Reason, prelude::*};
-use rpcnet_app::{App, StartError};
+use rpcnet::DrainReport;
+use rpcnet_app::{StartError, prelude::*};
 use rpcnet_examples::log_only_errors;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};

@@ -2,12 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::{AppError, Reason, prelude::*};
-use rpcnet_app::App;
-use rpcnet_postgres::{
-    PostgresStore,
-    sqlx::{self, PgPool},
-};
+use rpcnet_app::prelude::*;
+use rpcnet_postgres::sqlx::{self, PgPool};
 use tokio::time::sleep;
 
 const CREATE_LEDGER: &str = "CREATE TABLE IF NOT EXISTS example_payments (number bigserial PRIMARY KEY, recipient text, cents bigint)";

@@ -4,8 +4,7 @@ mod services;
 
 use std::env;
 
-use rpcnet::schema::Schema;
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::prelude::*;
 use tokio::sync::mpsc;
 
 use services::{BillingClient, BillingServer, Encoder, Ledger, VideosClient, VideosServer};

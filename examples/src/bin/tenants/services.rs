@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use tokio::{fs, io::AsyncWriteExt, sync::mpsc};
 
 #[rpc_trait]
