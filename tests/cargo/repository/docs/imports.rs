@@ -1,16 +1,26 @@
 //! The imports that the examples of a guide page need. They follow its first example, and `just bless` updates them.
 //!
-//! They are those imports of the compiled source files that the shown sections use, and that the page does not show yet.
+//! They are those imports of the compiled source files that the shown sections use, and that the page does not show yet. The prelude
+//! of `rpcnet-app` replaces the items that it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::{Item, UseTree};
 
-use super::includes::{included_text, source_of};
+use super::{
+    includes::{included_text, source_of},
+    preludes::{AppPrelude, PAGES_WITHOUT_APP},
+};
 
-const GUIDE_FOLDERS: [&str; 4] =
-    ["book/src/service/", "book/src/cluster/", "book/src/concepts/", "book/src/operations/"];
+/// The starts of the paths of the pages that list their imports.
+const PAGES_WITH_IMPORTS: [&str; 5] = [
+    "book/src/service/",
+    "book/src/cluster/",
+    "book/src/concepts/",
+    "book/src/operations/",
+    "book/src/reference/alternatives.md",
+];
 
 pub(super) const SUMMARY: &str = "<details><summary>Imports for the examples on this page</summary>";
 const END: &str = "</details>\n";
@@ -35,10 +45,10 @@ const UNNAMED_USES: [(&str, &[&str]); 8] = [
 ];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Import {
-    module: String,
+pub(super) struct Import {
+    pub(super) module: String,
     /// A name, a name with its alias, or `*`.
-    item: String,
+    pub(super) item: String,
 }
 
 impl Import {
@@ -66,11 +76,11 @@ fn without_imports(page: &str) -> String {
 /// Returns the text of the page with its current list of imports.
 pub(super) fn with_current_imports(path: &str, page: &str) -> Result<String, String> {
     let mut text = without_imports(page);
-    if !GUIDE_FOLDERS.iter().any(|folder| path.starts_with(folder)) {
+    if !PAGES_WITH_IMPORTS.iter().any(|start| path.starts_with(start)) {
         return Ok(text);
     }
 
-    let imports = missing_imports(&text)?;
+    let imports = missing_imports(path, &text)?;
     if let Some(at) = end_of_first_example(&text).filter(|_| !imports.is_empty()) {
         text.insert_str(at, &format!("\n{SUMMARY}\n\n```rust\n{}```\n\n{END}", use_lines(&imports)));
     }
@@ -84,7 +94,7 @@ fn end_of_first_example(page: &str) -> Option<usize> {
     Some(start + page[start..].find(FENCE)? + FENCE.len())
 }
 
-fn missing_imports(page: &str) -> Result<BTreeSet<Import>, String> {
+fn missing_imports(path: &str, page: &str) -> Result<BTreeSet<Import>, String> {
     let tokens_of = |source: &str| {
         included_text(source)?.parse::<TokenStream>().map_err(|error| format!("{source}: {error}"))
     };
@@ -99,6 +109,15 @@ fn missing_imports(page: &str) -> Result<BTreeSet<Import>, String> {
         shown.extend(imports_of(section));
     }
 
+    if PAGES_WITHOUT_APP.contains(&path) {
+        // Some of its sections come from a file that also has an example with `App`.
+        needed.remove(&AppPrelude::import());
+    } else {
+        let prelude = AppPrelude::read();
+        let shorten = |import| if prelude.replaces(&import) { AppPrelude::import() } else { import };
+        needed = needed.into_iter().map(shorten).collect();
+    }
+
     needed.retain(|import| !shown.contains(import));
     Ok(needed)
 }
@@ -109,7 +128,7 @@ fn used_imports(file: TokenStream, section: TokenStream) -> impl Iterator<Item =
 }
 
 /// Returns the imports from other crates at the top level of `code`, which need not be a whole file.
-fn imports_of(code: TokenStream) -> Vec<Import> {
+pub(super) fn imports_of(code: TokenStream) -> Vec<Import> {
     let tokens: Vec<_> = code.into_iter().collect();
     let statements =
         tokens.split_inclusive(|token| matches!(token, TokenTree::Punct(end) if end.as_char() == ';'));

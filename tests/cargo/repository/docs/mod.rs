@@ -10,6 +10,7 @@ mod includes;
 mod markdown;
 mod metrics;
 mod plots;
+mod preludes;
 mod references;
 mod settings;
 mod store_urls;
