@@ -397,14 +397,10 @@ impl AppBuilder {
             return self.connect_lazy();
         }
 
-        let has_rpc_seeds = self.environment.rpc_seeds.is_some();
         let token = self.token.clone();
         let registry = self.start_caller().remote_registry()?.connect().await;
 
-        registry.map(|registry| new_client(registry, token)).map_err(|status| {
-            let context = "RPCNET_RPC_SEEDS replaces RPCNET_SEEDS here";
-            StartError::Connect(if has_rpc_seeds { status.with_context(context) } else { status })
-        })
+        registry.map(|registry| new_client(registry, token)).map_err(StartError::Connect)
     }
 
     /// Like [`connect`](Self::connect), but returns at once, for a program that can start before its workers. The client looks for them

@@ -114,8 +114,10 @@ impl Environment {
 
     /// Returns the seeds of a caller. It needs at least one.
     pub(crate) fn rpc_seeds(&self) -> Result<Vec<Address>, StartError> {
-        let name = if self.rpc_seeds.is_some() { "RPCNET_RPC_SEEDS" } else { "RPCNET_SEEDS" };
-        parse_addresses(name, self.rpc_seeds.as_deref().or(self.seeds.as_deref()))
+        match (&self.rpc_seeds, &self.seeds) {
+            (None, Some(seeds)) => parse_addresses("RPCNET_SEEDS", Some(seeds)),
+            (rpc_seeds, _) => parse_addresses("RPCNET_RPC_SEEDS", rpc_seeds.as_deref()),
+        }
     }
 
     pub(crate) fn warn_about_unused_limits(&self) {

@@ -34,7 +34,7 @@ pub enum StartError {
     #[error("{0}{hint}", hint = node_hint(.0))]
     Node(JoinError),
     /// No seed provides the list of workers.
-    #[error("{message} (see RPCNET_SEEDS and RPCNET_SECURITY)", message = .0.message())]
+    #[error("{message} (see RPCNET_RPC_SEEDS, which defaults to RPCNET_SEEDS, and RPCNET_SECURITY)", message = .0.message())]
     Connect(Status),
     /// The HTTP port cannot start.
     #[error("{0}{hint}", hint = http_hint(.0))]

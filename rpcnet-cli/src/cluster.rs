@@ -196,7 +196,7 @@ impl Cluster {
     pub(crate) async fn connect_to(seeds: Vec<Address>, connector: Connector) -> rpcnet::Result<Self> {
         if seeds.is_empty() {
             return Err(
-                "no address: pass that of any node with --seeds HOST:PORT, or set RPCNET_SEEDS".into()
+                "no address: pass that of any node with --seeds HOST:PORT, or set RPCNET_RPC_SEEDS".into()
             );
         }
 

@@ -326,7 +326,7 @@ async fn the_error_names_the_cause_of_a_wrong_seed() {
     network.0.disconnect(TestNetwork::ip(9), TestNetwork::ip(CALLER_HOST));
 
     for (seeds, parts) in [
-        ("", ["invalid RPCNET_SEEDS", "RPC address"]),
+        ("", ["invalid RPCNET_RPC_SEEDS", "RPC address"]),
         ("shop", ["invalid RPCNET_SEEDS", "`shop`"]),
         ("10.0.0.1:7946", ["10.0.0.1:7946", "gossip port"]),
         ("10.0.0.1:80,10.0.0.1:80", ["10.0.0.1:80", "RPC address of a running worker"]),

@@ -68,7 +68,7 @@ fn member(number: u16, state: MemberState, is_cut_off: bool) -> Member {
 
 #[test]
 fn without_an_address_or_with_a_missing_security_file() {
-    assert_all_fail(|command| Output::of(&mut rpcnet(command)), &["--seeds", "RPCNET_SEEDS"]);
+    assert_all_fail(|command| Output::of(&mut rpcnet(command)), &["--seeds", "RPCNET_RPC_SEEDS"]);
     assert_all_fail(
         |command| Output::of(rpcnet(command).env("RPCNET_SECURITY", "missing.toml")),
         &["missing.toml"],
