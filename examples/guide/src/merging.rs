@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
-use rpcnet_app::{App, AppBuilder};
-use rpcnet_cluster::{NodeId, ResilientClient};
+use rpcnet::transport::memory::MemoryNetwork;
+use rpcnet_app::prelude::*;
+use rpcnet_cluster::NodeId;
 use tokio::sync::Mutex;
 
 use crate::apps;

@@ -41,7 +41,6 @@ async fn main() -> rpcnet::Result<()> {
 
 use std::time::Duration;
 
-use rpcnet_app::{AppBuilder, testkit::*};
 use rpcnet_cluster::{ClusterEvent, ClusterMembership};
 use tokio::time::sleep;
 

@@ -5,9 +5,7 @@ mod suggestions;
 
 use std::{env, io, process::Stdio, time::Duration};
 
-use rpcnet::prelude::*;
-use rpcnet_app::App;
-use rpcnet_cluster::ResilientClient;
+use rpcnet_app::prelude::*;
 use tokio::{
     process::{Child, Command},
     sync::Mutex,

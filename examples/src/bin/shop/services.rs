@@ -6,8 +6,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use rpcnet::prelude::*;
-use rpcnet_cluster::ResilientClient;
+use rpcnet_app::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 

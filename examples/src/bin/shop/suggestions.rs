@@ -3,7 +3,7 @@
 // ANCHOR: cache
 use std::{collections::HashMap, time::Duration};
 
-use rpcnet::prelude::*;
+use rpcnet_app::prelude::*;
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep},
