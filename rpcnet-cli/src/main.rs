@@ -1,5 +1,7 @@
 //! The command `rpcnet`.
 
+// Each entry of `commands` is a command, and all text passes through `output`. `review` compares typed JSON with the schema.
+
 // Each module uses only the modules above it. The blank lines keep rustfmt from sorting them.
 mod output;
 

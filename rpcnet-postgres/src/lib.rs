@@ -32,6 +32,9 @@
 //! All tables are in the schema `rpcnet`, unless the store or the leases have a [namespace](PostgresSettings::namespace). The
 //! crate needs PostgreSQL 13 or later, and is tested with version 15.
 
+// The logic of `store` and of `lease` is in the functions of their `v1.sql`, which `schema` installs. Both send their statements through
+// `connections`.
+
 mod connections;
 mod error;
 mod lease;

@@ -7,6 +7,15 @@
 //!                                                ▼
 //!                    DatagramPort, GossipTransport ◀────▶ UDP and TCP sockets with the same port number
 //! ```
+//!
+//! | part | modules |
+//! |---|---|
+//! | the start | `builder`, `security`, `state_file`, `seeds`, `resolver`, `bound_sockets`, `self_check`, `join_progress`, `join_error` |
+//! | the handle | `handle`, `events`, `quorum`, `leader_query`, `readiness`, `services`, `drain` |
+//! | the task | `driver`, `clock`, `view_publisher`, `reconciler`, `presence`, `durable_host` |
+//! | the network | `datagram_port`, `gossip_transport`, `streams`, `socket`, `udp`, `icmp_errors` |
+//! | encryption | `seal` encrypts gossip for `gossip_encryption`. `keyring` has the keys, and `key_file` reloads them |
+//! | reports | `counters`, `event_log`, `rejection_log`, `status_service`, `relay` |
 
 mod bound_sockets;
 mod builder;

@@ -7,6 +7,7 @@
 //! | the public API | `resilient_client`, `settings`, `broadcast`, `call_report`, `failed_attempts`, `status_reader` |
 //! | the I/O of a call | `driver` runs it, `attempt` sends to one worker, `attempt_recorder` measures it, and `watch` pings it. `handover` asks the other workers of a keyed call, `twins` orders the calls with one request id, `failed_worker` waits for gossip, and `own_server` takes the calls of the last worker during its drain, and those that `own_components` selects |
 //! | the decisions of a call, without I/O | `plan` makes them from `call` and its `attempts`. `verdict` judges a failure, `retry` schedules the next attempt, and `turn` reads the replies of a handover |
+//! | the order of workers | `placement` ranks them for a request id or a route |
 //! | the state between calls | `selection` per client, and `methods` per method: `pressure`, `refusals`, and `hedge` with `latency_histogram` |
 
 mod attempt;

@@ -3,6 +3,9 @@
 //!
 //! The reports travel as JSON, so that a later release can add fields. A new field needs `#[serde(default)]`.
 
+// `diagnosis` finds the problems that `rpcnet why`, the live page and the `problem_log` show. `survey` keeps the recent reports of workers, and
+// `graph` follows their `calls` to the deepest cause. `same_name` finds different services with one name.
+
 mod calls;
 mod diagnosis;
 mod graph;

@@ -45,6 +45,8 @@
 //! # }
 //! ```
 
+// A `node` has an `event_recorder`, and an `app_host` is the place of an `App`. All of them share the `store` and the `lease_store`.
+
 mod app_host;
 mod event_recorder;
 mod lease_store;

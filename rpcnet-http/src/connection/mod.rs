@@ -1,4 +1,6 @@
 //! A connection of the port and its running requests.
+//!
+//! `activity` decides when a connection ends, from the progress that `watched` reports. `capacity` decides when a request waits.
 
 mod activity;
 mod capacity;

@@ -1,4 +1,7 @@
 //! Converts a `POST` request to a call of this process's server or of the cluster.
+//!
+//! `headers`, `keys` and `body` read the request. `local` calls the server of this process, `forward` a worker of the cluster, and `keyed` the
+//! worker of the call's key. `events` sends a response stream.
 
 mod body;
 mod events;

@@ -2,6 +2,8 @@
 //!
 //! The pool of sqlx does not fit. It pings a returned connection without a timeout, keeps connections to a former primary, and
 //! replaces a connection whose statement still runs in PostgreSQL.
+//!
+//! This module replaces connections that are broken, silent or read-only. `target` finds the primary, and also creates the pool for handlers.
 
 mod password_file;
 mod target;

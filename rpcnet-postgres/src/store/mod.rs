@@ -1,4 +1,18 @@
 //! Stores the records of keyed calls in PostgreSQL, where several servers share them.
+//!
+//! A new version of `v1.sql` would lock out earlier releases. So reads and `journal` are plain statements, and later features have a separate
+//! part of the schema.
+//!
+//! | files | content |
+//! |---|---|
+//! | `records`, `claims`, `renewals`, `lost_claims`, `v1.sql` | the records, and their claims |
+//! | `commit` | writes a record in the transaction of a handler |
+//! | `group_commit` | lets concurrent claims share a transaction, and also the writes of `fast_path` |
+//! | `journal`, `losses`, `history` | the journals of steps, and the losses that can make them incomplete |
+//! | `requests`, `requests_v1.sql` | the open requests of durable methods |
+//! | `fast_path`, `fast_path.sql` | their usual writes, as functions |
+//! | `operations`, `cancel_v1.sql` | the statements of operators |
+//! | `settings`, `database`, `durability` | the start of a store |
 
 mod claims;
 mod commit;

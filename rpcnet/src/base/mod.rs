@@ -1,4 +1,17 @@
 //! The values that all other modules use: errors, ids, metadata, the trace context, time and typed text. Uses no other module.
+//!
+//! | modules | content |
+//! |---|---|
+//! | `error`, `causes`, `status`, `http_status`, `response_kind` | the result of a call |
+//! | `error_text`, `sentence` | the part of an error that logs may have, and the error texts that belong to the protocol |
+//! | `method_id`, `metadata`, `on_behalf`, `queue_terms`, `resume_mark` | the head of a call: its method, its metadata, its caller, and its terms in a queue |
+//! | `trace_context`, `trace_state`, `otel` | the trace context |
+//! | `payload`, `write_batch`, `handover` | messages with attachments, the bytes of one write, and the messages of a handover |
+//! | `lasting`, `log_limit` | the log lines of a lasting fault, and the rate of warnings |
+//! | `reserve`, `open_files` | the shares of callers in a limit, and of ports in the open files |
+//! | `task`, `background` | the label that a task has in test logs, and the runtime of shared clients |
+//! | `scheduling`, `trial`, `shard`, `watch` | tools for threads and tasks |
+//! | `time`, `machine_sleep`, `text` | durations of any length, the sleep of a machine, and the rules for text that people type |
 
 pub(crate) mod background;
 pub(crate) mod causes;

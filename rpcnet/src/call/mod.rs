@@ -2,6 +2,15 @@
 //! [`Context`] of its handler.
 //!
 //! The context is here and not in `server`, because a call that a handler makes inherits the deadline and the trace from it.
+//!
+//! | modules | content |
+//! |---|---|
+//! | `request`, `response`, `options`, `deadline` | an encoded call, and its settings |
+//! | `context`, `peer`, `http_caller`, `drain_notice`, `keyed_execution` | the information for a handler |
+//! | `attempt` | the terms and the outcome of one attempt of a cluster client |
+//! | `request_ids`, `sent_requests`, `generated_ids`, `retry_history` | create request ids, and track their retries |
+//! | `execution_tracker`, `nested_outcome`, `nested_time` | show a layer or a handler whether its calls have run, and for how long |
+//! | `step_call` | passes a call to its step |
 
 mod attempt;
 mod context;

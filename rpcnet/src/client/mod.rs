@@ -2,6 +2,14 @@
 //!
 //! A generated client calls its [`Stub`](stub::Stub), which encodes the arguments and passes the request to a
 //! [`CallInvoker`](invoker::CallInvoker). [`Channel`](channel::Channel) is the one that calls a server over the network.
+//!
+//! | modules | content |
+//! |---|---|
+//! | `stub`, `resume` | the typed part of a call, and the continuation of a broken stream with a new call |
+//! | `invoker`, `any_channel` | the trait, and an implementation that hides the type of another one |
+//! | `channel` | the reconnects of a channel, and its `connections` per runtime |
+//! | `connect`, `connection`, `in_flight`, `capacity`, `probe` | one connection, and its running and waiting calls |
+//! | `requests` | the client of an operator |
 
 pub(crate) mod any_channel;
 mod capacity;

@@ -6,6 +6,9 @@
 //!
 //! System calls are the largest cost of a small call. For this reason, all calls to a server share one
 //! connection by default, and with it one buffer and one write.
+//!
+//! `streams` has the tasks of streams. `pause_check` reads before a write if the runtime may have been paused, and `queued_bytes` keeps the
+//! `Drop` of a user's bytes out of the lock.
 
 mod pause_check;
 mod queued_bytes;

@@ -27,6 +27,8 @@
 //!
 //! The command `rpcnet schema check OLD NEW` of the crate `rpcnet-cli` runs the same check on two files.
 
+// `check` compares two schemas. `inferred` finds the types that serde hides, and `plain` is the model for OpenAPI and generated clients.
+
 mod builder;
 mod check;
 mod hidden;

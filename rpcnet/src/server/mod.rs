@@ -1,7 +1,25 @@
 //! The server: accepts connections, passes calls to their handlers and sends the responses.
 //!
 //! A call arrives in `listen`, or in `local` if it has no connection. Start to read at [`dispatcher`]: it lists the checks that the
-//! call then passes, each with its file. ARCHITECTURE.md has the floors of this folder.
+//! call then passes, each with its file.
+//!
+//! The files form no cycle, except those inside `admission/`. They use only lower rows, and later entries of their row. A test reads this table.
+//!
+//! | floor | content |
+//! |---|---|
+//! | `builder.rs`, `server.rs`, `handle.rs` | `ServerBuilder`, `Server` and `ServerHandle` |
+//! | `listen/` | the port: accepts connections, reads their calls, sends the responses, and drains them |
+//! | `shutdown.rs` | the state in which handles request a graceful shutdown |
+//! | `local/` | calls without a connection: those of `in_process`, those from the HTTP port, and those between the components of an app (`own_port`) |
+//! | `dispatcher/` | the path of each call: its purpose, the access rules, the layers, the queue and its start |
+//! | `worker_settings.rs`, `settings.rs` | the settings that an app and its node add, and those of the builder |
+//! | `layers/` | the tower layers of a server |
+//! | `keyed/` | recognizes retries, records responses, and replies to queries, reports and lookups. `durable/` continues open requests |
+//! | `call/` | verifies the caller that a gateway names, polls a handler, and detaches a call from its client |
+//! | `full_limits.rs` | finds the callers that hold a full limit |
+//! | `routing/` | the methods, with their handlers, access rules, versions and kinds of limit |
+//! | `admission/` | starts or rejects calls, as its `scheduler/` decides without I/O, by the policy at the top of that folder |
+//! | `bind_error.rs`, `defaults.rs` | the error of a server that cannot start, and the default limits |
 
 pub(crate) mod admission;
 pub(crate) mod bind_error;

@@ -4,6 +4,9 @@
 //! `allow_plaintext` on the builder of the [server](crate::ServerBuilder::allow_plaintext) and of the
 //! [channel](crate::ChannelBuilder::allow_plaintext).
 
+// The transports are `tcp`, `unix`, `tls`, `quic`, and a network in `memory`. `system` selects TCP or a Unix socket by the address, and
+// `conformance` has the tests that each transport must pass.
+
 mod accepted_connection;
 pub(crate) mod address;
 mod any_address;

@@ -1,4 +1,6 @@
 //! The command `rpcnet generate`.
+//!
+//! All names and comments of a client pass through `syntax`. The runtimes in Python and TypeScript are in `rpcnet-cli/runtime`.
 
 mod codecs;
 mod python;

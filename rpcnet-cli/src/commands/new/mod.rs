@@ -1,4 +1,7 @@
 //! The command `rpcnet new`.
+//!
+//! It copies `rpcnet-cli/template`, whose folder `postgres/` has only the files that differ with `--postgres`. The manifests in
+//! `examples/template` compile and test both variants.
 
 mod git_url;
 mod project;

@@ -1,4 +1,7 @@
 //! The places of records: the table in memory, and the stores on disk and in Redis.
+//!
+//! `table` has the records of a server without a store, and `memory` the open requests of tests and development. `batches` lets concurrent
+//! operations share a round trip, and `url` reads the settings of a store.
 
 #[cfg(feature = "__store_url")]
 pub(super) mod batches;

@@ -70,8 +70,8 @@ fn the_files_of_the_server_form_no_cycle_and_use_only_lower_floors() {
     assert_no_violations("files that use each other", cycles_of(&graph));
 
     // The table lists the floors from the top.
-    let architecture = read("ARCHITECTURE.md").unwrap();
-    let (_, table) = architecture.split_once("| `rpcnet/src/server` |").unwrap();
+    let header = read("rpcnet/src/server/mod.rs").unwrap();
+    let (_, table) = header.split_once("//! | floor |").unwrap();
     let rows = table.lines().skip(2).map_while(|line| line.split('|').nth(1));
     let mut floors = Vec::from_iter(rows.flat_map(|parts| parts.split(['`', ',', ' ', '/'])));
     floors.retain(|part| !part.is_empty());
