@@ -5,8 +5,11 @@
 //! 1. A call starts at once if the server is below `concurrent_calls_max`, and its method has a free slot or is below its automatic limit,
 //!    which ignores calls without a deadline.
 //! 2. A method *hangs*, and refuses new calls, while it runs half of the permitted calls and 64 of them have lost their caller.
-//! 3. A call that asks not to wait goes back with the wait at its own position instead of entering a queue, or a line if it is keyed or has
-//!    waited elsewhere, and one with a `wait_max` goes back after that time (`waiting`).
+//! 3. A cluster client can ask that its call does not wait, because another worker can have room (`waiting`).
+//!    - If the call would enter the queue, it goes back with the wait that it would have had at its position.
+//!    - It also goes back instead of joining a line (rule 4) if it is keyed or has waited elsewhere, because load balancing by latency has
+//!      not selected this worker for it.
+//!    - A call that has a longer `wait_max` goes back after that time, so that its client can search again.
 //!
 //! **The automatic limit**
 //!
@@ -20,13 +23,19 @@
 //!
 //! **The `queue`**
 //!
-//! 9. Free capacity goes to the highest priority, in which methods and then callers take turns, with continued streams and the oldest
-//!    calls first; a slot goes to the method that holds the fewest, or, ahead of any priority, to the call that has ended the unread
-//!    stream in it, if rules 1 and 2 leave room for a further call.
+//! 9. When a call ends, its capacity goes to the highest waiting priority.
+//!    - Within a priority, methods take turns, and so do the callers of a method: one call passes the 1000 of another caller.
+//!    - Continued streams go before the other calls of their method and priority, and each caller's oldest call starts first.
+//!    - A shared slot goes to the method that holds the fewest, because with turns one with long calls would take almost all.
+//!    - A call that has ended an unread stream gets its slot ahead of any priority, if the server is below `concurrent_calls_max` and the
+//!      method does not hang.
 //! 10. A call waits while it can still finish, at slots also beyond the default `queued_calls_max`, and in a full queue it displaces one of
 //!     a lower priority or of a busier caller.
-//! 11. A caller that has lost a call and is still behind needs a margin for each start, unless no waiting call has that margin, and gets
-//!     newest first if it is far behind.
+//! 11. If a caller queues more calls than can finish, each starts at its last moment, and half of them time out while they run. So once it
+//!     has lost a call, and until its calls fit the throughput of an automatic limit again:
+//!     - Its calls are refused unless they have a *margin* of up to one call duration left. If it waits alone and even its newest call lacks
+//!       that margin, that call still starts, because no other could use the place.
+//!     - Its newest call starts first if it has twice as many calls as fit that throughput, and further ones still arrive.
 //! 12. Under the limit of handlers that do not compute, the rejection of an expired call waits until just before its deadline, as do early
 //!     rejections until some calls have returned.
 //!
