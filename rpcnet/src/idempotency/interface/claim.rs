@@ -23,10 +23,10 @@ pub struct Claim {
     /// If it equals `fingerprint`, it need not be stored: a record without it uses its `fingerprint`. If a store ignores it,
     /// a retry with other bytes is rejected.
     pub value_fingerprint: Fingerprint,
-    /// Other ids that release `2b7d8f3` can have given to the record. If `record` does not exist but one of these does, return
+    /// Other ids that release 0.1 can have given to the record. If `record` does not exist but one of these does, return
     /// [`ClaimResult::FormerRecord`]. A store without records of that release can ignore them.
     pub former_records: Vec<RecordId>,
-    /// The fingerprint of the same arguments in release `2b7d8f3`. It counts as equal to `fingerprint`, and is replaced by it if the
+    /// The fingerprint of the same arguments in release 0.1. It counts as equal to `fingerprint`, and is replaced by it if the
     /// request runs again. If a store ignores it, the caller gets `OutcomeUnknown` instead of a rerun.
     pub former_fingerprint: Option<Fingerprint>,
     /// The key of the hashes above. It differs from that of the store if the store was created anew in the meantime.

@@ -1,4 +1,4 @@
-//! Finds the records that release `2b7d8f3` has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store. Other code
+//! Finds the records that release 0.1 (`2b7d8f3`) has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store. Other code
 //! of the server uses only the [`BinaryWriter`] of this folder.
 //!
 //! | part of a record | in `2b7d8f3` | in later releases |
