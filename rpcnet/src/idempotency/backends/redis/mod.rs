@@ -77,7 +77,9 @@ use crate::transport::BoxFuture;
 ///
 /// A new request takes two round trips to Redis, and another one per third of a lease while it runs. A repeat takes one. With
 /// [`RedisSettings::replicas`], each also waits for the replicas. Concurrent requests share their round trips.
-/// A record takes about 750 bytes of Redis memory, plus the response.
+///
+/// A record takes up to about 1.5 KB of Redis memory, plus its response. With `hash-max-listpack-value 2048` in the configuration of Redis,
+/// it takes about half as much. The page "Stores" in the reference of the book has the measurements.
 ///
 /// # Requirements
 ///

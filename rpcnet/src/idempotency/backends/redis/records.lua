@@ -34,7 +34,7 @@ local EXPIRED_PER_CLAIM_MAX = 16
 local EXPIRED_PER_CHECK_MAX = 256
 local OPEN_PERCENT = 80
 local RESERVED_STEPS, RESERVE_FACTOR_MAX = 8, 2
--- The records of steps that Redis accepts above `maxmemory`. They take about 8 MB, plus their responses.
+-- The records of steps that Redis accepts above `maxmemory`. They take up to about 15 MB, plus their responses.
 local STEPS_ABOVE_MAXMEMORY_MAX = 10000
 local DEFAULT_WINDOW = 300000
 -- Longer than TCP tries to deliver the last bytes of a closed connection.

@@ -15,7 +15,7 @@ use crate::idempotency::{
 /// | setting | default | reason |
 /// |---|---|---|
 /// | [`prefix`](Self::prefix) | `{rpcnet}` | separates the records from other keys in the same database |
-/// | [`limits`](Self::limits) | [`CacheLimits::default`] | for all servers together; a million records take 750 MB of Redis memory |
+/// | [`limits`](Self::limits) | [`CacheLimits::default`] | for all servers together; each record takes [memory in Redis](super::RedisStore#cost) |
 /// | [`lease`](Self::lease) | 3 s | after a crash, repeats wait up to this long, which must leave time within the default deadline of 10 s |
 /// | [`timeout`](Self::timeout) | 1 s | a call should not wait long for a Redis that does not respond |
 /// | [`finish_timeout`](Self::finish_timeout) | 3 s | enough for a restart of Redis, and the response still arrives within the default deadline |
