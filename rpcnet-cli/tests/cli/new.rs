@@ -248,7 +248,8 @@ fn a_url_whose_path_can_end_a_login_is_accepted_with_a_note_that_does_not_quote_
 #[test]
 fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
     let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
-    let cases: [(&[&str], i32, &str); 21] = [
+    let cases: [(&[&str], i32, &str); 22] = [
+        (&["shop", "--git", "https://git.example/@org/r?token=hunter2"], 0, "--rev"),
         (&["shop", "--git", "glpat-hunter2hunter2hunter@git.example:org/r.git"], 0, "ssh://git.example/"),
         (&["shop", "--git", "ssh://glpat-hunter2hunter2hunter@git.example/r"], 0, "ssh://git.example/"),
         (&["shop", "--git", "https://ann:p@hunter2.w/rd@host/r"], 2, "credential helper"),

@@ -74,13 +74,15 @@ impl Source {
                 "the path of the URL has an `@`; if a password or a token stands before it, remove it from Cargo.toml before you \
                  commit, and give it to a credential helper of git",
             );
-        } else if let Self::Git { url, .. } = self
+        }
+
+        if let Self::Git { url, .. } = self
             && url.is_shortened
         {
+            let part = if url.may_have_login { "the host and the path" } else { &url.text };
             output::note(format_args!(
-                "Cargo.toml has only {}, because the rest of the URL can be a secret; give a login to a credential helper of git, \
-                 and a commit to --rev",
-                url.text
+                "Cargo.toml has only {part}, because the rest of the URL can be a secret; give a login to a credential helper of git, \
+                 and a commit to --rev"
             ));
         }
 
