@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use rpcnet::workspace::task;
 use rpcnet_cluster::{
-    ClusterMembership, Health, NodeId, WorkerHealth,
+    Health, NodeId, WorkerHealth,
     status::{CallTree, Evidence, Member, MemberState, Problem, ServerStatus, Severity, Survey, diagnose},
 };
 use serde_json::{Value, json};
@@ -42,11 +42,10 @@ impl ProblemFinder {
             subjects.entry(own_id).or_insert_with(|| ("This process".to_owned(), Evidence::default()));
         let status =
             process.server.get().map(|server| ServerStatus::for_reader(server, insight == Insight::Full));
-        own.server = Some(ServerStatus {
-            lost_quorum: process.node.get().and_then(ClusterMembership::lost_quorum),
-            surplus_nodes: process.node.get().and_then(ClusterMembership::surplus_nodes),
-            ..status.unwrap_or_else(ServerStatus::without_server)
-        });
+        let status = own.server.insert(status.unwrap_or_else(ServerStatus::without_server));
+        if let Some(node) = process.node.get() {
+            node.report_quorum(status);
+        }
         own.should_serve = process.server.get().is_some_and(|server| server.is_serving());
 
         // The reports are read with the permissions of this node.

@@ -93,35 +93,38 @@ async fn a_minority_that_is_replaced_one_by_one_gets_no_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_resume_after_two_of_three_workers_return_with_their_ids_at_new_addresses() {
-    for size in [0, 3] {
-        for (seed, (downtime, gap)) in
-            (0..).zip([0, 1, 4, 8].into_iter().flat_map(|time| [(time, 0), (time, 900)]))
-        {
-            let cluster = TestCluster::new(seed);
-            let mut workers = start_all(&cluster, size, &["a", "b", "c"]).await;
-            for worker in workers.split_off(1) {
-                lose_host(&worker);
-                sleep(Duration::from_millis(gap)).await;
-            }
-            sleep(downtime * SECOND).await;
+    for seed in 0..32 {
+        let [has_size, is_first_silent, fail_together, return_together, return_at_once] =
+            [1, 2, 4, 8, 16].map(|bit| seed & bit != 0);
+        let size = if has_size { 3 } else { 0 };
+        let cluster = TestCluster::new(seed);
+        let mut workers = start_all(&cluster, size, &["a", "b", "c"]).await;
 
-            for id in ["b", "c"] {
-                workers.push(worker_at(&cluster, size, &format!("moved-{id}"), id).spawn(serve).unwrap());
-                sleep(Duration::from_millis(gap)).await;
-            }
-            sleep(RECOVERY_TIME).await;
-
-            let case = format!("size {size}, down for {downtime} s, {gap} ms apart");
-            assert_eq!(count_writers(&workers), 3, "{case}");
-            for worker in &workers {
-                let addrs = Vec::from_iter(worker.node().visible_nodes().into_iter().map(|node| node.addr));
-                assert!(
-                    workers.iter().all(|peer| addrs.contains(&peer.node().local_addr())),
-                    "{case}: {addrs:?}"
-                );
-            }
-            workers.iter().for_each(TestApp::kill);
+        let lost = workers.split_off(1);
+        if is_first_silent {
+            lose_host(&lost[0])
+        } else {
+            lost[0].kill()
         }
+        sleep(if fail_together { Duration::ZERO } else { 3 * SECOND }).await;
+        lose_host(&lost[1]);
+        sleep(if return_at_once { Duration::ZERO } else { 20 * SECOND }).await;
+
+        for id in ["b", "c"] {
+            workers.push(worker_at(&cluster, size, &format!("moved-{id}"), id).spawn(serve).unwrap());
+            sleep(if return_together { Duration::ZERO } else { SECOND / 3 }).await;
+        }
+        sleep(RECOVERY_TIME).await;
+
+        assert_eq!(count_writers(&workers), 3, "seed {seed}");
+        for worker in &workers {
+            let addrs = Vec::from_iter(worker.node().visible_nodes().into_iter().map(|node| node.addr));
+            assert!(
+                workers.iter().all(|peer| addrs.contains(&peer.node().local_addr())),
+                "seed {seed}: {addrs:?}"
+            );
+        }
+        workers.iter().for_each(TestApp::kill);
     }
 }
 
@@ -242,6 +245,16 @@ async fn a_host_that_is_replaced_at_once_is_no_surplus() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_whose_peer_starts_late_logs_no_problem() {
+    let (cluster, warnings) = (TestCluster::new(1), Warnings::capture());
+    let _first = start(&cluster, 3, "a", "a").await;
+    sleep(28 * SECOND).await;
+    start_all(&cluster, 3, &["b"]).await;
+
+    assert_eq!(warnings.lines_with("quorum"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_gate_warns_once_of_the_default_rule() {
     for (size, count) in [(0, 1), (1, 0)] {
         let (cluster, warnings) = (TestCluster::new(1), Warnings::capture());
@@ -269,7 +282,7 @@ async fn a_node_that_never_gets_a_quorum_logs_it_and_shows_it_in_why() {
     let (cluster, warnings) = (TestCluster::new(1), Warnings::capture());
     let worker = cluster.app("a").var("RPCNET_SEEDS", "10.9.9.9:7946").start(serve).await.unwrap();
 
-    sleep(20 * SECOND).await;
+    sleep(RECOVERY_TIME).await;
     assert_eq!(warnings.lines_with("has no quorum"), [""; 0]);
 
     sleep(20 * SECOND).await;
@@ -289,7 +302,7 @@ async fn a_node_whose_reconciliation_hangs_logs_it_and_shows_it_in_why() {
     worker.cut_off();
     sleep(RECOVERY_TIME).await;
     cluster.heal();
-    sleep(32 * RECOVERY_TIME).await;
+    sleep(2 * RECOVERY_TIME).await;
 
     let text = "has not finished merging";
     assert_contains(warnings.text(), &[text]);

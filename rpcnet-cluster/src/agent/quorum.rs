@@ -6,11 +6,14 @@ use rpcnet::layer::{AuthorizeLayer, ServerRequest};
 use rpcnet::{Code, Executed, Idempotency, Status};
 use tokio::sync::watch;
 
-use super::{ClusterMembership, clock::now, handle::Command, leader_query::LeaderQuery};
+use super::{
+    ClusterMembership, clock::now, handle::Command, leader_query::LeaderQuery,
+    quorum_problems::QuorumProblems,
+};
 use crate::{
     base::{Node, NodeId},
     partition::Quorum,
-    status::{LostQuorum, SurplusNodes},
+    status::ServerStatus,
 };
 
 const NO_GOSSIP: &str =
@@ -158,16 +161,11 @@ impl ClusterMembership {
         (quorum.total > 0).then_some(is_valid && quorum.visible >= quorum.needed)
     }
 
-    /// Returns `Some` if this node reaches too few nodes, or has lacked the quorum for long. For `rpcnet-http`.
+    /// Adds the problems of this node's quorum to the report of its server. For `rpcnet-http`.
     #[doc(hidden)]
-    pub fn lost_quorum(&self) -> Option<LostQuorum> {
-        self.inner.publisher.quorum_problems.lock().lost
-    }
-
-    /// Returns `Some` if this node reaches more nodes than its fixed size. For `rpcnet-http`.
-    #[doc(hidden)]
-    pub fn surplus_nodes(&self) -> Option<SurplusNodes> {
-        self.inner.publisher.quorum_problems.lock().surplus
+    pub fn report_quorum(&self, status: &mut ServerStatus) {
+        let QuorumProblems { lost, stalled, surplus } = *self.inner.publisher.quorum_problems.lock();
+        (status.lost_quorum, status.stalled_quorum, status.surplus_nodes) = (lost, stalled, surplus);
     }
 
     /// Synchronizes the member table with three random members and contacts all seeds immediately.

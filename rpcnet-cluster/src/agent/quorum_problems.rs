@@ -4,19 +4,23 @@ use std::time::{Duration, Instant};
 
 use crate::{
     partition::{Quorum, QuorumRule},
-    status::{LostQuorum, ProblemLog, SurplusNodes},
+    status::{LostQuorum, Problem, ProblemLog, StalledQuorum, SurplusNodes},
 };
 
-/// The time for which a node may lack the quorum without a known cause. At its start, the other nodes can be starting too.
-const QUORUM_WAIT: Duration = Duration::from_secs(30);
+/// The time in which a new node reaches too few nodes without a warning. The other nodes can be starting too.
+const FIRST_QUORUM_WAIT: Duration = Duration::from_secs(30);
 
-/// The time for which a node may count more nodes than the fixed size. It counts a silent host beside its successor for up to 4 s.
+/// The time in which a node may lack the quorum although no node is missing. While members keep joining, it waits for 30 s.
+const STALL_WAIT: Duration = Duration::from_secs(40);
+
+/// The time in which a node may count more nodes than the fixed size. It counts a silent host beside its successor for up to 4 s.
 const SURPLUS_WAIT: Duration = Duration::from_secs(5);
 
 /// The current problems of a node's quorum.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QuorumProblems {
     pub(super) lost: Option<LostQuorum>,
+    pub(super) stalled: Option<StalledQuorum>,
     pub(super) surplus: Option<SurplusNodes>,
 }
 
@@ -24,64 +28,78 @@ pub(super) struct QuorumProblems {
 #[derive(Debug)]
 pub(super) struct QuorumWatch {
     has_fixed_size: bool,
-    lacking_since: Option<Instant>,
-    surplus_since: Option<Instant>,
-    lack_log: ProblemLog,
-    surplus_log: ProblemLog,
+    loss_log: ProblemLog,
+    stall: Condition,
+    surplus: Condition,
+}
+
+/// A state that is a problem only if it lasts.
+#[derive(Debug)]
+struct Condition {
+    subject: &'static str,
+    wait: Duration,
+    since: Option<Instant>,
+    log: ProblemLog,
 }
 
 impl QuorumWatch {
     pub(super) fn new(rule: &QuorumRule) -> Self {
         Self {
             has_fixed_size: rule.fixed_size().is_some(),
-            lacking_since: None,
-            surplus_since: None,
-            lack_log: ProblemLog::starting_after(QUORUM_WAIT),
-            surplus_log: ProblemLog::default(),
+            loss_log: ProblemLog::starting_after(FIRST_QUORUM_WAIT),
+            stall: Condition::new("wait for the quorum", STALL_WAIT),
+            surplus: Condition::new("cluster size", SURPLUS_WAIT),
         }
     }
 
     pub(super) fn update(&mut self, now: Instant, quorum: Quorum) -> QuorumProblems {
-        QuorumProblems { lost: self.check_lack(now, quorum), surplus: self.check_surplus(now, quorum) }
+        let Quorum { held, visible, needed, total, .. } = quorum;
+        let has_fixed_size = self.has_fixed_size;
+
+        let is_lost = total > 0 && visible < needed;
+        let lost = is_lost.then_some(LostQuorum { visible, needed, total, has_fixed_size });
+        self.log_loss(now, lost, held);
+
+        let stalled = (!held && !is_lost).then_some(StalledQuorum { has_joined: total > 0 });
+        let surplus = (has_fixed_size && visible > total).then_some(SurplusNodes { visible, size: total });
+        QuorumProblems {
+            lost,
+            stalled: self.stall.update(now, stalled, StalledQuorum::problem),
+            surplus: self.surplus.update(now, surplus, SurplusNodes::problem),
+        }
     }
 
-    fn check_lack(&mut self, now: Instant, quorum: Quorum) -> Option<LostQuorum> {
+    /// Logs the loss of the quorum, and its return.
+    fn log_loss(&mut self, now: Instant, lost: Option<LostQuorum>, is_held: bool) {
         const SUBJECT: &str = "quorum";
 
-        let Quorum { held, visible, needed, total, epoch } = quorum;
-        let is_lasting = has_lasted(&mut self.lacking_since, !held, now, QUORUM_WAIT);
-        if held {
-            self.lack_log.handle_absent(now, SUBJECT);
-            self.lack_log = ProblemLog::default();
-            return None;
+        if let Some(lost) = lost {
+            self.loss_log.handle_found(now, SUBJECT, &lost.problem());
+        } else if is_held {
+            self.loss_log.handle_absent(now, SUBJECT);
+            self.loss_log = ProblemLog::default();
         }
-
-        let lost = LostQuorum { visible, needed, total, has_fixed_size: self.has_fixed_size };
-        let is_problem = is_lasting || total > 0 && visible < needed;
-        // Before the first quorum, the log itself waits.
-        if is_problem || epoch == 0 {
-            self.lack_log.handle_found(now, SUBJECT, &lost.problem());
-        }
-        is_problem.then_some(lost)
-    }
-
-    fn check_surplus(&mut self, now: Instant, quorum: Quorum) -> Option<SurplusNodes> {
-        const SUBJECT: &str = "cluster size";
-
-        let has_surplus = self.has_fixed_size && quorum.visible > quorum.total;
-        if !has_lasted(&mut self.surplus_since, has_surplus, now, SURPLUS_WAIT) {
-            self.surplus_log.handle_absent(now, SUBJECT);
-            return None;
-        }
-
-        let surplus = SurplusNodes { visible: quorum.visible, size: quorum.total };
-        self.surplus_log.handle_found(now, SUBJECT, &surplus.problem());
-        Some(surplus)
     }
 }
 
-/// Records since when a condition is true, and returns whether it has been for `duration`.
-fn has_lasted(since: &mut Option<Instant>, is_true: bool, now: Instant, duration: Duration) -> bool {
-    *since = if is_true { since.or(Some(now)) } else { None };
-    since.is_some_and(|since| now.saturating_duration_since(since) >= duration)
+impl Condition {
+    fn new(subject: &'static str, wait: Duration) -> Self {
+        Self { subject, wait, since: None, log: ProblemLog::default() }
+    }
+
+    /// Logs and returns the current `state` once it has lasted.
+    fn update<T: Copy>(&mut self, now: Instant, state: Option<T>, describe: fn(T) -> Problem) -> Option<T> {
+        let Some(state) = state else {
+            self.since = None;
+            self.log.handle_absent(now, self.subject);
+            return None;
+        };
+
+        let since = *self.since.get_or_insert(now);
+        if now.saturating_duration_since(since) < self.wait {
+            return None;
+        }
+        self.log.handle_found(now, self.subject, &describe(state));
+        Some(state)
+    }
 }

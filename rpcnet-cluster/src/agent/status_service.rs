@@ -75,12 +75,12 @@ impl ClusterMembership {
             let call = Context::current().filter(|call| call.metadata().get(TEXTS_METADATA).is_some());
             let may_read_texts = call.is_some_and(|call| handle.may_read_error_texts(STATUS_METHOD, &call));
 
-            std::future::ready(ServerStatus {
+            let mut status = ServerStatus {
                 ejected: node.clients().iter().flat_map(|client| client.ejected_workers()).collect(),
-                lost_quorum: node.lost_quorum(),
-                surplus_nodes: node.surplus_nodes(),
                 ..ServerStatus::for_reader(&handle, may_read_texts)
-            })
+            };
+            node.report_quorum(&mut status);
+            std::future::ready(status)
         })?;
 
         // The command would take a node without gossip for a whole cluster, and call it at an address that it does not know.

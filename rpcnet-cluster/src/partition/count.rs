@@ -18,6 +18,10 @@ impl PartitionDetector {
         let was_held = self.quorum.current.held;
         let has_contact = self.contact_needed_since.is_none();
         self.quorum.update(now, &self.quorum_rule, count, (is_barred, has_contact));
+        if self.is_on_quorum_side() {
+            self.last_quorum_view = self.baseline.view_hash;
+        }
+
         let Quorum { held, visible, needed, total, .. } = self.quorum.current;
         if held != was_held {
             debug!(held, visible, needed, total, "quorum changed");

@@ -19,9 +19,12 @@ impl PartitionDetector {
     }
 
     /// Forms the first baseline, and so gains the first quorum, after the same delay as a lost quorum. A new node has only heard of
-    /// its members, and needs that time to find those that do not respond.
+    /// its members, and needs that time to find those that do not respond. In a large cluster it cannot probe them all, so most of
+    /// the monitored ones must respond too.
     pub(super) fn form_baseline_of_size(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
-        if self.quorum.is_delay_over(now) && self.holds_quorum(view) {
+        let is_confirmed = self.quorum.is_delay_over(now) && self.peer_reports.are_fresh(now, view.observed);
+
+        if is_confirmed && self.holds_quorum(view) {
             self.become_youngest_after_join();
             self.baseline.rebase_on_visible();
             self.formed_at = Some(now);
@@ -32,7 +35,8 @@ impl PartitionDetector {
     /// without it, even if they seemed to have crashed, and new members cannot notify it of that.
     pub(super) fn has_regained_other_majority(&self, view: &ViewSnapshot<'_>) -> bool {
         let had_too_few = self.quorum.current.visible < self.quorum.current.needed;
-        let has_other_members = self.baseline.has_losses() || !self.baseline.newcomers.is_empty();
+        let has_other_members = self.baseline.view_hash != self.last_quorum_view
+            && (self.baseline.has_losses() || !self.baseline.newcomers.is_empty());
 
         self.has_fixed_size() && had_too_few && has_other_members && self.holds_quorum(view)
     }

@@ -20,7 +20,8 @@
 //! majority of the members that they still see.
 //!
 //! The nodes do not agree on the baseline, because that would need consensus. A new or excluded node therefore relies on the
-//! reports of its peers, and a new member can take the quorum from a side but not give it.
+//! reports of its peers, and a new member can take the quorum from a side but not give it. `departure` decides when missing members
+//! stop counting.
 
 mod baseline;
 mod count;
@@ -93,6 +94,8 @@ pub(crate) struct PartitionDetector {
     /// The last classification that was logged.
     last_loss: Loss,
     quorum: QuorumTracker,
+    /// The hash of the visible members when this node's side last held the quorum.
+    last_quorum_view: u16,
     /// When this node resumed after a pause, until it has contacted a majority again.
     contact_needed_since: Option<Instant>,
     late_news: LateNews,

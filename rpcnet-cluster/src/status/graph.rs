@@ -411,9 +411,10 @@ impl CallTree {
         self.methods.reverse();
     }
 
-    /// Returns the first cause that the calls have shown. An ejection or a full limit can be older than they are.
+    /// Returns the first cause that the calls have shown. An ejection or the state of a worker can be unrelated to them.
     pub fn first_measured_cause(&self) -> Option<&Cause> {
-        self.causes.iter().find(|cause| !["ejected", "full_limit"].contains(&cause.problem.kind))
+        let states = ["ejected", "full_limit", "quorum_lost", "surplus_nodes"];
+        self.causes.iter().find(|cause| !states.contains(&cause.problem.kind))
     }
 }
 

@@ -305,9 +305,12 @@ pub struct ServerStatus {
     /// The limits that keep calls from starting. Empty for releases before 0.2.4.
     #[serde(default)]
     pub full_limits: Vec<FullLimit>,
-    /// `Some` if its node reaches too few nodes, or has lacked the quorum for long. `None` for releases before 0.2.4.
+    /// `Some` if its node reaches too few nodes. `None` for releases before 0.2.4.
     #[serde(default)]
     pub lost_quorum: Option<LostQuorum>,
+    /// `Some` if its node has lacked the quorum for long, for another reason.
+    #[serde(default)]
+    pub stalled_quorum: Option<StalledQuorum>,
     /// `Some` if its node reaches more nodes than its fixed size.
     #[serde(default)]
     pub surplus_nodes: Option<SurplusNodes>,
@@ -318,7 +321,7 @@ pub struct ServerStatus {
     pub is_renewal_overdue: Option<bool>,
 }
 
-/// A quorum that a node does not hold. [`Quorum`](crate::Quorum) describes the fields.
+/// A quorum with too few reachable nodes. [`Quorum`](crate::Quorum) describes the fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostQuorum {
     pub(crate) visible: usize,
@@ -326,6 +329,13 @@ pub struct LostQuorum {
     pub(crate) total: usize,
     #[serde(default)]
     pub(crate) has_fixed_size: bool,
+}
+
+/// A quorum that a node does not get, although it misses no nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StalledQuorum {
+    /// Whether the node counts any members for the quorum.
+    pub(crate) has_joined: bool,
 }
 
 /// More reachable nodes than the fixed size of their cluster.

@@ -9,6 +9,7 @@ mod duplicate_id;
 mod evidence;
 mod exclusion;
 mod few_nodes;
+mod fixed_size;
 mod formats;
 mod hostile_input;
 mod leader;

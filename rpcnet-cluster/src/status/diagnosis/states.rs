@@ -3,7 +3,7 @@
 use rpcnet::workspace::{FullLimit, Holder};
 
 use super::Problem;
-use crate::status::{LostQuorum, ServerStatus, SurplusNodes};
+use crate::status::{LostQuorum, ServerStatus, StalledQuorum, SurplusNodes};
 
 /// The remaining validity below which a certificate of release 0.2.3 or earlier is a problem. Its report lacks the lifetime.
 const OLD_RELEASE_SECONDS_MIN: i64 = 7 * 86_400;
@@ -11,36 +11,37 @@ const OLD_RELEASE_SECONDS_MIN: i64 = 7 * 86_400;
 impl LostQuorum {
     pub(crate) fn problem(self) -> Problem {
         let Self { visible, needed, total, has_fixed_size } = self;
-        let counts = format!("{visible} of {total} nodes are reachable, and {needed} are needed");
+        let fix = if has_fixed_size {
+            "start more nodes or repair the network, as `rpcnet members` shows, or correct RPCNET_CLUSTER_SIZE if the cluster has \
+             become smaller"
+        } else {
+            "start the missing nodes or repair the network, as `rpcnet members` shows; if they cannot return at their addresses or \
+             with their ids, stop all nodes, and then start them, preferably with RPCNET_CLUSTER_SIZE"
+        };
+        missing_quorum(&format!("{visible} of {total} nodes are reachable, and {needed} are needed"), fix)
+    }
+}
 
-        let (cause, fix) = if total == 0 {
-            (
-                "it has not joined a cluster that holds one".to_owned(),
+impl StalledQuorum {
+    pub(crate) fn problem(self) -> Problem {
+        if self.has_joined {
+            missing_quorum(
+                "it reaches enough nodes, but has not finished merging with them",
+                "give the function of `reconcile` a deadline, and check with `rpcnet members` that all nodes see the same members",
+            )
+        } else {
+            missing_quorum(
+                "it has not joined a cluster that holds one",
                 "check its seeds and the warnings about them in its log, and whether the nodes of `rpcnet members` have the quorum; \
                  with `QuorumRule::Tagged`, a node must have the tag",
             )
-        } else if visible >= needed {
-            (
-                format!("{counts}, but it has not finished merging with them after a partition or a pause"),
-                "give the function of `reconcile` a deadline, and check with `rpcnet members` that all nodes see the same members",
-            )
-        } else if has_fixed_size {
-            (
-                counts,
-                "start more nodes or repair the network, as `rpcnet members` shows, or correct RPCNET_CLUSTER_SIZE if the cluster \
-                 has become smaller",
-            )
-        } else {
-            (
-                counts,
-                "start the missing nodes or repair the network, as `rpcnet members` shows; if they cannot return at their addresses or \
-                 with their ids, stop all nodes, and then start them, preferably with RPCNET_CLUSTER_SIZE",
-            )
-        };
-
-        let fix = format!("{fix}; until then, `quorum_gate` rejects writes, and there is no leader");
-        Problem::warning("quorum_lost", format!("has no quorum: {cause}"), fix)
+        }
     }
+}
+
+fn missing_quorum(cause: &str, fix: &str) -> Problem {
+    let fix = format!("{fix}; until then, `quorum_gate` rejects writes, and there is no leader");
+    Problem::warning("quorum_lost", format!("has no quorum: {cause}"), fix)
 }
 
 impl SurplusNodes {
@@ -57,7 +58,9 @@ impl SurplusNodes {
 }
 
 pub(in crate::status) fn quorum_problem(server: &ServerStatus) -> Option<Problem> {
-    server.lost_quorum.map(LostQuorum::problem).or_else(|| server.surplus_nodes.map(SurplusNodes::problem))
+    let lost = server.lost_quorum.map(LostQuorum::problem);
+    lost.or_else(|| server.stalled_quorum.map(StalledQuorum::problem))
+        .or_else(|| server.surplus_nodes.map(SurplusNodes::problem))
 }
 
 pub(in crate::status) fn full_limit(FullLimit { setting, used, max, holder, .. }: &FullLimit) -> Problem {

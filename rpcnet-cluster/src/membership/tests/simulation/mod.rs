@@ -16,6 +16,7 @@ use super::super::{
     ClusterEvent, Generation, Membership, MembershipConfig, Node, NodeId, NodeIdentity, StreamFailure,
     StreamRequestId,
 };
+use crate::QuorumRule;
 use schedule::{ScheduledEvent, SimulationEvent};
 
 pub(super) const fn ms(millis: u64) -> Duration {
@@ -58,6 +59,8 @@ pub(super) struct SimulatedCluster {
     pub(super) clock_delay: u64,
     /// The acceptable pause of nodes that start from now on.
     pub(super) acceptable_pause: Duration,
+    /// The quorum rule of nodes that start from now on.
+    pub(super) quorum_rule: QuorumRule,
     pub(super) event_log: Vec<LoggedEvent>,
     pub(super) seeds_unreachable: Vec<(usize, SocketAddr, StreamFailure)>,
     /// The nodes that stopped because of another process with their id, and its address.
@@ -137,6 +140,7 @@ impl SimulatedCluster {
             rejects_blocked: false,
             clock_delay: 0,
             acceptable_pause: ms(1_500),
+            quorum_rule: QuorumRule::default(),
             event_log: Vec::new(),
             seeds_unreachable: Vec::new(),
             duplicates_stopped: Vec::new(),
@@ -202,7 +206,9 @@ impl SimulatedCluster {
         let forgotten_starts = self.hosts.get(index).map_or(0, |host| host.forgotten_starts);
         let generation = Generation(1_000 + start_count - forgotten_starts - self.clock_delay);
         let identity = NodeIdentity::new(id(index), generation, addr);
-        let config = MembershipConfig::new(cluster).acceptable_pause(self.acceptable_pause);
+        let config = MembershipConfig::new(cluster)
+            .acceptable_pause(self.acceptable_pause)
+            .quorum(self.quorum_rule.clone());
         SimulatedHost {
             membership: Membership::new(identity, config, self.rng.u64(..)),
             addr,
