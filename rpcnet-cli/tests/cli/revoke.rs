@@ -63,6 +63,94 @@ fn changes_nothing_for_a_wrong_file_and_keeps_the_text_of_a_second_authority() {
     assert_eq!(read("secrets/worker/ca.crt"), read("other/ca.crt") + &read("secrets/ca.crt"));
 }
 
+fn edit(path: impl AsRef<Path>, change: impl FnOnce(String) -> String) {
+    fs::write(&path, change(fs::read_to_string(&path).unwrap())).unwrap();
+}
+
+#[tokio::test]
+async fn reads_indented_files_as_workers_do() {
+    let cluster = TestCluster::new();
+    let folder = cluster.secrets.path();
+    let indent =
+        |name| edit(folder.join(name), |text| text.lines().map(|line| format!("    {line}\n")).collect());
+
+    indent("worker/ca.crt");
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &["worker/ca.crt"]);
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, false]);
+
+    for name in ["ca.crt", "ca.key", "worker/ca.crt", "client/ca.crt", "caller/ca.crt", "client/tls.crt"] {
+        indent(name);
+    }
+    secrets(folder, &["revoke", "client", "."]).expect(0, &[]);
+    secrets(folder, &["issue", ".", "--caller", "new"]).expect(0, &[]);
+    assert_eq!(are_revoked(folder, ["caller", "client", "new"]).await, [true, true, false]);
+    assert_eq!(
+        fs::read_to_string(folder.join("worker/ca.crt")).unwrap().matches("BEGIN X509 CRL").count(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn writes_to_the_files_that_a_security_file_names() {
+    let cluster = TestCluster::new();
+    let folder = cluster.secrets.path();
+    let roots = fs::read(folder.join("worker/ca.crt")).unwrap();
+    edit(cluster.security_file("worker"), |text| {
+        text.replace("servers", "revocation_lists = ['revoked.crl']\nservers")
+    });
+    edit(cluster.security_file("client"), |text| text.replace("ca.crt", "roots.pem"));
+    fs::rename(folder.join("client/ca.crt"), folder.join("client/roots.pem")).unwrap();
+
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &["worker/revoked.crl", "client/roots.pem"]);
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, false]);
+    assert_eq!(fs::read(folder.join("worker/ca.crt")).unwrap(), roots);
+
+    // With cert-manager, only the pods have the roots, and the authority has no gossip key.
+    fs::remove_file(folder.join("worker/ca.crt")).unwrap();
+    fs::remove_file(folder.join("gossip.keys")).unwrap();
+    secrets(folder, &["revoke", "client", "."]).expect(0, &["worker/revoked.crl"]);
+    fs::write(folder.join("worker/ca.crt"), roots).unwrap();
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, true]);
+}
+
+#[tokio::test]
+async fn names_each_file_that_it_skips_and_fails_for_an_invalid_one() {
+    let (cluster, other) = (TestCluster::new(), TestCluster::new());
+    let folder = cluster.secrets.path();
+    fs::rename(other.secrets.path().join("worker"), folder.join("foreign")).unwrap();
+    fs::create_dir_all(folder.join("nested/worker")).unwrap();
+    edit(folder.join("worker/ca.crt"), |text| {
+        text + "-----BEGIN X509 CRL-----\nAQID\n-----END X509 CRL-----\n"
+    });
+
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &["foreign/ca.crt", "nested", "unreadable"]);
+
+    fs::write(folder.join("foreign/ca.crt"), "").unwrap();
+    secrets(folder, &["revoke", "client", "."]).expect(2, &["foreign/ca.crt"]);
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, true]);
+}
+
+#[test]
+fn why_shows_an_outdated_list_and_a_revoked_worker() {
+    let mut cluster = TestCluster::new();
+    let folder = cluster.secrets.path().to_owned();
+    for (role, name) in [("--worker", "second"), ("--caller", "lost")] {
+        secrets(&folder, &["issue", ".", role, name]).expect(0, &[]);
+    }
+    secrets(&folder, &["revoke", "caller", "."]).expect(0, &[]);
+    let older = fs::read(folder.join("worker/ca.crt")).unwrap();
+    secrets(&folder, &["revoke", "lost", "."]).expect(0, &[]);
+
+    let second = cluster.security_file("second");
+    let _first = cluster.start("first", "app");
+    let _second = cluster.start_with("second", "app", |command| command.env("RPCNET_SECURITY", second));
+    secrets(&folder, &["revoke", "second", "."]).expect(0, &[]);
+    fs::write(folder.join("worker/ca.crt"), older).unwrap();
+
+    cluster.wait_for(&["why", "first"], &["revocations that its files no longer have"]);
+    cluster.wait_for(&["why", "second"], &["not ready: its certificate is revoked"]);
+}
+
 #[cfg(unix)]
 mod openssl {
     use super::*;
@@ -92,6 +180,33 @@ mod openssl {
         verify("worker").expect(0, &["OK"]);
         verify("caller").expect(2, &["revoked"]);
         verify("client").expect(2, &["revoked"]);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs OpenSSL"]
+    async fn lists_of_version_1_delta_lists_and_der_apply_and_are_merged() {
+        let settings = [
+            "",
+            r"crlnumber=number\ndefault_md=sha1",
+            r"crlnumber=number\ncrl_extensions=delta\n[delta]\n2.5.29.27=critical,ASN1:INTEGER:1",
+        ];
+
+        for settings in settings {
+            let cluster = TestCluster::new();
+            let folder = cluster.secrets.path();
+            let revoke = format!(
+                r"printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\n{settings}\n' >ca.cnf
+                touch index; echo 02 >number
+                ca='openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key'
+                $ca -revoke caller/tls.crt
+                $ca -gencrl -crldays 1 | openssl crl -outform DER >>worker/ca.crt"
+            );
+            shell(folder, &revoke).expect(0, &[]);
+            assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, false], "{settings}");
+
+            secrets(folder, &["revoke", "client", "."]).expect(0, &[]);
+            assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, true], "{settings}");
+        }
     }
 
     #[tokio::test]

@@ -1,12 +1,8 @@
 //! The revocation lists that a new connection meets.
 
+use rcgen::{CrlIssuingDistributionPoint, CrlScope};
+
 use super::*;
-
-const UNREADABLE: &str = "-----BEGIN X509 CRL-----\nAQID\n-----END X509 CRL-----\n";
-
-async fn assert_revoked(tls: Tls, server: &str) {
-    assert_contains(client(tls, server).write(0).await.unwrap_err(), &["revoked"]);
-}
 
 #[tokio::test(start_paused = true)]
 async fn each_list_applies_only_to_the_authority_that_has_signed_it() {
@@ -83,4 +79,118 @@ async fn a_list_applies_although_the_certificate_of_the_worker_cannot_be_reloade
 
     client(site.tls(2), &server).write(0).await.unwrap();
     assert_revoked(site.tls(3), &server).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_der_list_in_the_roots_applies_and_so_does_the_text_after_it() {
+    let (site, second) = (Site::new(), Authority::new("second", None));
+    let (authority, warnings) = (&site.authority, Warnings::capture());
+    site.append_to_root(&[
+        &authority.der_list(3),
+        authority.list(4).as_bytes(),
+        &authority.der_list(5),
+        &authority.der_list(6),
+        second.root().as_bytes(),
+    ]);
+    let server = site.serve(1).await;
+
+    client(site.tls(2), &server).write(0).await.unwrap();
+    assert_eq!(warnings.text(), "");
+    for process in 3..=6 {
+        assert_revoked(site.tls(process), &server).await;
+    }
+    client(site.tls_from(7, &second), &server).write(0).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_list_is_reported_and_stops_neither_the_start_nor_the_next_list() {
+    let der = Authority::new("first", None).der_list(9);
+    let pem = Authority::new("first", None).list(9);
+    let damaged = [
+        der[..60].to_vec(),
+        [&der[..], b"-----BEGIN X509 CRL-----\n!\n-----END X509 CRL-----\n"].concat(),
+        pem.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        pem.replace("X509 CRL", "CRL").into_bytes(),
+        pem.split_once('\n').unwrap().1.into(),
+    ];
+
+    for bytes in damaged {
+        let (site, warnings) = (Site::new(), Warnings::capture());
+        site.append_to_root(&[&bytes, site.authority.list(3).as_bytes()]);
+        let server = site.serve(1).await;
+
+        client(site.tls(2), &server).write(0).await.unwrap();
+        assert_revoked(site.tls(3), &server).await;
+        assert_contains(warnings.text(), &["a revocation list is unreadable", "ca.crt"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_intermediate_is_refused_although_it_is_in_the_roots() {
+    let site = Site::new();
+    let team = Authority::new("team", Some(&site.authority));
+    let squad = Authority::new("squad", Some(&team));
+    site.set_lists(&[team.root(), squad.root(), site.authority.list(Authority::SERIAL)]);
+    let server = site.serve(1).await;
+
+    assert_revoked(site.tls_from(3, &team), &server).await;
+    assert_revoked(site.tls_from(4, &squad), &server).await;
+    let revoked_server = serve(site.tls_from(5, &team), "10.0.0.5:7001").await;
+    assert_revoked(site.tls(6), &revoked_server).await;
+
+    // The root has the same serial number.
+    client(site.tls(2), &server).write(0).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_list_of_a_namesake_spares_an_intermediate_in_the_roots() {
+    let (site, namesake) = (Site::new(), Authority::new("first", None));
+    let team = Authority::new("team", Some(&site.authority));
+    site.set_lists(&[team.root(), namesake.root(), namesake.list(Authority::SERIAL)]);
+    let server = site.serve(1).await;
+
+    client(site.tls_from(2, &team), &server).write(0).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_applies_whatever_its_distribution_point_and_scope() {
+    for (name, scope) in [("second", None), ("first", Some(CrlScope::CaCertsOnly))] {
+        let (site, mut params) = (Site::new(), list_params(1, &[3]));
+        params.issuing_distribution_point =
+            Some(CrlIssuingDistributionPoint { distribution_point: distribution_point(name), scope });
+        site.set_lists(&[params.signed_by(&site.authority.0).unwrap().pem().unwrap()]);
+        let (server, revoked_server) = (site.serve(1).await, site.serve(3).await);
+
+        client(site.tls(2), &server).write(0).await.unwrap();
+        assert_revoked(site.tls(3), &server).await;
+        assert_revoked(site.tls(2), &revoked_server).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_no_known_authority_has_signed_is_reported_before_a_listed_peer_connects() {
+    for name in ["first", "unknown"] {
+        let (site, warnings) = (Site::new(), Warnings::capture());
+        site.set_lists(&[Authority::new(name, None).list(3)]);
+        site.serve(1).await;
+
+        sleep(SECOND).await;
+        assert_contains(warnings.text(), &["WARN", "no known authority has signed", "ca.crt"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lists_of_an_intermediate_are_not_reported_once_a_peer_has_presented_it() {
+    let site = Site::new();
+    let team = Authority::new("team", Some(&site.authority));
+    site.set_lists(&[team.list(3)]);
+    let tls = site.tls(1);
+    let server = serve(tls.clone(), "10.0.0.1:7001").await;
+    client(site.tls_from(2, &team), &server).write(0).await.unwrap();
+
+    let warnings = Warnings::capture();
+    site.set_lists(&[team.numbered_list(2, &[3, 4])]);
+    tls.reload().unwrap();
+    sleep(HOUR).await;
+    assert_eq!(warnings.text(), "");
 }

@@ -1,34 +1,51 @@
 //! Certificates that expire or are revoked, and roots that are removed.
 
 mod expiry;
+mod list_files;
 mod lists;
 mod open_connections;
+mod readiness;
+mod replaced_lists;
 
 use std::{
     fs,
     path::PathBuf,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
-    KeyIdMethod, KeyPair, RevokedCertParams, SanType,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
+    CrlDistributionPoint, DnType, IsCa, KeyIdMethod, KeyPair, RevokedCertParams, SanType,
 };
 use rpcnet::{
     prelude::*,
     transport::{
-        Transport,
+        ByteStream, Transport,
         memory::MemoryNetwork,
         tls::{Tls, TlsBuilder},
     },
 };
+use rpcnet_cluster::Security;
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
 use tempfile::TempDir;
-use tokio::time::sleep;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::sleep,
+};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::support::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
+
+const UNREADABLE: &str = "-----BEGIN X509 CRL-----\nAQID\n-----END X509 CRL-----\n";
 
 #[rpc_trait]
 trait Ledger {
@@ -67,6 +84,14 @@ fn client(transport: impl Transport, address: &str) -> LedgerClient {
     LedgerClient::new(Channel::builder(address).transport(transport).connect_lazy())
 }
 
+async fn assert_revoked(transport: impl Transport, server: &str) {
+    assert_contains(client(transport, server).write(0).await.unwrap_err(), &["revoked"]);
+}
+
+fn distribution_point(name: &str) -> CrlDistributionPoint {
+    CrlDistributionPoint { uris: vec![format!("http://site.invalid/{name}.crl")] }
+}
+
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -91,22 +116,33 @@ impl Authority {
 
     /// Returns an outdated list that revokes the certificate of this process.
     fn list(&self, process: u8) -> String {
-        let time = |hours: u32| (SystemTime::now() - hours * HOUR).into();
-        let entry = RevokedCertParams {
-            serial_number: vec![process].into(),
-            revocation_time: time(2),
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let params = CertificateRevocationListParams {
-            this_update: time(2),
-            next_update: time(1),
-            crl_number: 1.into(),
-            issuing_distribution_point: None,
-            revoked_certs: vec![entry],
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        params.signed_by(&self.0).unwrap().pem().unwrap()
+        self.numbered_list(1, &[process])
+    }
+
+    fn numbered_list(&self, number: u64, processes: &[u8]) -> String {
+        list_params(number, processes).signed_by(&self.0).unwrap().pem().unwrap()
+    }
+
+    fn der_list(&self, process: u8) -> Vec<u8> {
+        list_params(1, &[process]).signed_by(&self.0).unwrap().der().to_vec()
+    }
+}
+
+/// All lists have the same times, so that only their numbers order them.
+fn list_params(number: u64, processes: &[u8]) -> CertificateRevocationListParams {
+    let entry = |&process: &u8| RevokedCertParams {
+        serial_number: vec![process].into(),
+        revocation_time: rcgen::date_time_ymd(2020, 1, 1),
+        reason_code: None,
+        invalidity_date: None,
+    };
+    CertificateRevocationListParams {
+        this_update: rcgen::date_time_ymd(2020, 1, 1),
+        next_update: rcgen::date_time_ymd(2020, 1, 2),
+        crl_number: number.into(),
+        issuing_distribution_point: None,
+        revoked_certs: processes.iter().map(entry).collect(),
+        key_identifier_method: KeyIdMethod::Sha256,
     }
 }
 
@@ -134,7 +170,53 @@ impl Site {
     }
 
     fn set_lists(&self, lists: &[String]) {
-        fs::write(self.roots(), self.authority.root() + &lists.concat()).unwrap();
+        self.append_to_root(&[lists.concat().as_bytes()]);
+    }
+
+    fn append_to_root(&self, parts: &[&[u8]]) {
+        fs::write(self.roots(), [self.authority.root().into_bytes(), parts.concat()].concat()).unwrap();
+    }
+
+    /// Issues a certificate, and returns the path of its security file, which has this further line in `[tls]`.
+    fn security_file(&self, process: u8, line: &str) -> PathBuf {
+        let path = self.issue(process, &self.authority).with_extension("toml");
+        let text = format!(
+            "[tls]\ncertificate = '{process}'\nkey = '{process}'\nroots = 'ca.crt'\nservers = ['spiffe://site/*']\n{line}\n\
+             [gossip]\nkeys = 'gossip.keys'\n"
+        );
+
+        fs::write(self.folder.path().join("gossip.keys"), "5a1e".repeat(16)).unwrap();
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    fn security(&self, process: u8, line: &str) -> Security {
+        Security::from_file(self.security_file(process, line)).unwrap()
+    }
+
+    /// Sends an HTTPS request on the loopback interface, with the issued certificate of `process`. Returns the response.
+    async fn get(&self, process: u8, address: &str, path: &str) -> std::io::Result<String> {
+        let mut stream = self.start_https(process, TcpStream::connect(address).await?).await?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).await?;
+
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok(response)
+    }
+
+    /// Connects as a client that has no revocation lists.
+    async fn start_https<S: ByteStream>(&self, process: u8, stream: S) -> std::io::Result<TlsStream<S>> {
+        let file = self.folder.path().join(process.to_string());
+        let mut roots = RootCertStore::empty();
+        roots.add(self.authority.0.der().clone()).unwrap();
+
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+        let chain = vec![CertificateDer::from_pem_file(&file).unwrap()];
+        let config =
+            config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&file).unwrap()).unwrap();
+
+        TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await
     }
 
     /// Writes a file with the chain and the key.
@@ -142,6 +224,7 @@ impl Site {
         let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
         params.subject_alt_names.push(SanType::URI(format!("spiffe://site/{process}").try_into().unwrap()));
         params.serial_number = Some(vec![process].into());
+        params.crl_distribution_points = vec![distribution_point("first")];
         (params.not_before, params.not_after) = ((until - 24 * HOUR).into(), until.into());
 
         let (key, path) = (KeyPair::generate().unwrap(), self.folder.path().join(process.to_string()));

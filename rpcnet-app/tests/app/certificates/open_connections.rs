@@ -1,21 +1,13 @@
 //! Connections whose certificates lose their trust while calls run.
 
-use std::sync::Arc;
-
 use rpcnet::{AnyChannel, transport::quic::Quic};
 use rpcnet_cluster::{ResilientClient, WorkerRegistry};
 use rpcnet_http::{HttpExt, HttpServer};
-use rustls::{
-    ClientConfig, RootCertStore,
-    crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    io::AsyncRead,
     task::JoinSet,
     time::{Instant, timeout},
 };
-use tokio_rustls::TlsConnector;
 
 use super::*;
 
@@ -114,6 +106,18 @@ async fn a_removed_root_ends_its_connections_and_renewed_callers_lose_no_call() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_revoked_intermediate_in_the_roots_loses_its_connections() {
+    let site = Site::new();
+    let team = Authority::new("team", Some(&site.authority));
+    site.set_lists(&[team.root()]);
+    let server = site.serve(1).await;
+    let entries = client(site.tls_from(2, &team), &server).follow().await.unwrap();
+
+    site.append_to_root(&[team.root().as_bytes(), &site.authority.der_list(Authority::SERIAL)]);
+    assert_ends(entries).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_root_that_is_missing_for_one_reload_ends_no_stream() {
     let site = Site::new();
     let server = site.serve(1).await;
@@ -148,18 +152,8 @@ async fn a_revocation_reaches_both_ends_of_quic_connections() {
 
 /// Sends a request with the certificate of `process`, and reads the status of its response.
 async fn https(site: &Site, process: u8, request: &str) -> std::io::Result<impl AsyncRead + Unpin + use<>> {
-    let file = site.folder.path().join(process.to_string());
-    let mut roots = RootCertStore::empty();
-    roots.add(site.authority.0.der().clone()).unwrap();
-
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
-    let chain = vec![CertificateDer::from_pem_file(&file).unwrap()];
-    let config = config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&file).unwrap()).unwrap();
-
     let stream = site.network.host([10, 0, 0, process]).connect(&"10.0.0.1:443".into()).await?;
-    let mut stream =
-        TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await?;
+    let mut stream = site.start_https(process, stream).await?;
     stream.write_all(request.as_bytes()).await?;
 
     let mut status = [0; 12];
