@@ -27,6 +27,7 @@ const FORMAT_VERSION: u32 = 1;
 /// certificate = "tls.crt"         # the certificate of this process, followed by its intermediate certificates
 /// key = "tls.key"
 /// roots = "ca.crt"                # the certificate authority of the cluster
+/// revocation_lists = ["ca.crl"]   # optional files of lists in PEM or DER, besides those in `roots`
 /// # The accepted identities of servers. By default, the host name of the address is checked.
 /// servers = ["spiffe://prod/workers/*"]
 ///
@@ -122,6 +123,16 @@ struct SecurityFile {
 }
 
 impl SecurityFile {
+    fn read(path: &Path) -> Result<Self, SecurityError> {
+        let read = |cause| SecurityError::Read { path: text::redact_path(path), cause };
+        if path.is_dir() {
+            let problem = "it is a folder; use the path of the file `security.toml` in it";
+            return Err(read(io::Error::new(io::ErrorKind::IsADirectory, problem)));
+        }
+
+        Self::parse(path, &text::read(path).map_err(read)?)
+    }
+
     fn parse(path: &Path, text: &str) -> Result<Self, SecurityError> {
         let syntax = |error: toml::de::Error| SecurityError::Syntax {
             path: path.to_owned(),
@@ -146,13 +157,20 @@ impl SecurityFile {
 
     /// Returns the name of a setting whose path is empty.
     fn empty_path(&self) -> Option<&'static str> {
-        let TlsSection { certificate, key, roots, .. } = &self.tls;
+        let TlsSection { certificate, key, roots, revocation_lists, .. } = &self.tls;
         let keys = self.gossip.as_ref().map(|gossip| ("keys", &gossip.keys));
-        let mut paths =
-            [("certificate", certificate), ("key", key), ("roots", roots)].into_iter().chain(keys);
+        let lists = revocation_lists.iter().map(|path| ("revocation_lists", path));
+        let mut paths = [("certificate", certificate), ("key", key), ("roots", roots)]
+            .into_iter()
+            .chain(keys)
+            .chain(lists);
 
         paths.find(|(_, path)| path.as_os_str().is_empty()).map(|(setting, _)| setting)
     }
+}
+
+fn resolve(security_file: &Path, relative: &Path) -> PathBuf {
+    security_file.parent().unwrap_or(Path::new("")).join(relative)
 }
 
 /// Returns the position and the cause of an error. The message of `toml` would quote the line, but the file can be that of a key.
@@ -182,6 +200,8 @@ struct TlsSection {
     key: PathBuf,
     roots: PathBuf,
     #[serde(default)]
+    revocation_lists: Vec<PathBuf>,
+    #[serde(default)]
     servers: Vec<String>,
 }
 
@@ -199,18 +219,15 @@ impl Security {
     /// Returns an error if one of the files cannot be read or is invalid. See [`SecurityError`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
-        let read = |cause| SecurityError::Read { path: text::redact_path(path), cause };
-        if path.is_dir() {
-            let problem = "it is a folder; use the path of the file `security.toml` in it";
-            return Err(read(io::Error::new(io::ErrorKind::IsADirectory, problem)));
-        }
+        let file = SecurityFile::read(path)?;
+        let resolve = |relative: &Path| resolve(path, relative);
 
-        let text = text::read(path).map_err(read)?;
-        let file = SecurityFile::parse(path, &text)?;
-        let resolve = |relative: &Path| path.parent().unwrap_or(Path::new("")).join(relative);
         let mut tls = Tls::builder()
             .certificate(resolve(&file.tls.certificate), resolve(&file.tls.key))
             .roots(resolve(&file.tls.roots));
+        for lists in &file.tls.revocation_lists {
+            tls = tls.revocation_lists(resolve(lists));
+        }
         for pattern in file.tls.servers {
             tls = tls.server_identity(pattern.parse()?);
         }
@@ -219,6 +236,13 @@ impl Security {
             None => Keyring::placeholder()?,
         };
         Ok(Self { tls: tls.build()?, keyring })
+    }
+
+    /// Returns the paths of the roots and of the revocation lists that a security file names, without reading those. For `rpcnet-cli`.
+    #[doc(hidden)]
+    pub fn trust_paths(path: &Path) -> Result<(PathBuf, Vec<PathBuf>), SecurityError> {
+        let TlsSection { roots, revocation_lists, .. } = SecurityFile::read(path)?.tls;
+        Ok((resolve(path, &roots), revocation_lists.iter().map(|lists| resolve(path, lists)).collect()))
     }
 
     /// Creates a configuration without a file.

@@ -310,6 +310,9 @@ pub struct ServerStatus {
     /// Whether a certificate is in the last part of its lifetime. `None` for releases before 0.2.4.
     #[serde(default)]
     pub is_renewal_overdue: Option<bool>,
+    /// The problems of its certificates and revocation lists, each with its fix. Empty for releases before 0.2.5.
+    #[serde(default)]
+    pub tls_problems: BTreeMap<String, String>,
 }
 
 /// A quorum with too few reachable nodes. [`Quorum`](crate::Quorum) describes the fields.
@@ -428,6 +431,11 @@ impl ServerStatus {
             sent: CallCounts::sent(),
             certificate_seconds_left: expires_at.map(seconds_until),
             is_renewal_overdue: renew_by.map(|time| time <= SystemTime::now()),
+            #[cfg(feature = "tls")]
+            tls_problems: rpcnet::transport::tls::problems_in_use()
+                .into_iter()
+                .map(|problem| (problem.text.to_owned(), problem.fix.to_owned()))
+                .collect(),
             ..Self::default()
         }
     }

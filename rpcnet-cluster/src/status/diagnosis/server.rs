@@ -65,6 +65,8 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
         problems.extend(server.open_requests.iter().filter_map(open_requests));
         problems.extend(certificate_problem(server));
+        problems
+            .extend(server.tls_problems.iter().map(|(text, fix)| Problem::warning("tls_files", text, fix)));
     }
     problems
 }

@@ -73,6 +73,16 @@ impl TlsBuilder {
         self
     }
 
+    /// Adds a source of revocation lists in PEM or DER format, besides those that follow the [`roots`](Self::roots) in their file.
+    /// Call it repeatedly for several sources.
+    ///
+    /// While there is no list yet, the source must consist of a comment, such as `# none`. If a file becomes empty or unreadable
+    /// later, the process logs an error, and its previous lists stay in use.
+    pub fn revocation_lists(mut self, lists: impl Into<Pem>) -> Self {
+        self.sources.lists.push(lists.into());
+        self
+    }
+
     /// Allows clients without a certificate. They have no [identity](crate::Context::identity). A server still rejects
     /// clients with an invalid certificate.
     pub fn allow_anonymous(mut self) -> Self {
@@ -136,8 +146,8 @@ impl TlsBuilder {
     ///
     /// # Errors
     ///
-    /// Returns a [`TlsError`] if neither a certificate nor roots are set, if one of them or the key cannot be read or is
-    /// invalid, if the key does not match the certificate, or if the certificate has expired.
+    /// Returns a [`TlsError`] if neither a certificate nor roots are set, if one of them, the key or a source of
+    /// revocation lists cannot be read or is invalid, if the key does not match the certificate, or if the certificate has expired.
     pub fn build(self) -> Result<Tls, TlsError> {
         self.build_at(SystemTime::now())
     }
@@ -151,6 +161,11 @@ impl TlsBuilder {
         if settings.allow_anonymous && sources.roots.is_none() {
             return Err(TlsError::AnonymousWithoutRoots);
         }
+        if !sources.lists.is_empty() && sources.roots.is_none() {
+            return Err(TlsError::RevocationWithoutRoots);
+        }
+
+        sources.check_lists()?;
         Tls::new(sources, settings, underlying_transport, now)
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the identity and the validity of a certificate.
+//! Reads the identity, the issuer and the validity of a certificate.
 
 use std::time::SystemTime;
 
@@ -80,6 +80,20 @@ pub(super) fn has_issuer(certificate: &CertificateDer<'_>, authority: &Certifica
 }
 
 /// Returns the start and the end of a certificate's validity.
+pub(super) fn validity(certificate: &CertificateDer<'_>) -> der::Result<(SystemTime, SystemTime)> {
+    let mut validity = SliceReader::new(leading_fields(certificate)?[3])?;
+    Ok((read_time(&mut validity)?, read_time(&mut validity)?))
+}
+
+/// Also reads the roots that webpki accepts only as such, like those of version 1.
+pub(super) fn serial_and_issuer<'a>(
+    certificate: &'a CertificateDer<'_>,
+) -> der::Result<(&'a [u8], &'a [u8])> {
+    let [serial, _, issuer, _] = leading_fields(certificate)?;
+    Ok((serial, issuer))
+}
+
+/// Returns the content of the four fields after the version.
 ///
 /// RFC 5280, section 4.1, defines the structure:
 ///
@@ -88,29 +102,32 @@ pub(super) fn has_issuer(certificate: &CertificateDer<'_>, authority: &Certifica
 ///     tbsCertificate SEQUENCE { [0] version, serialNumber, signature, issuer,
 ///                               validity SEQUENCE { notBefore, notAfter }, … }, … }
 /// ```
-pub(super) fn validity(certificate: &CertificateDer<'_>) -> der::Result<(SystemTime, SystemTime)> {
-    let mut outer = SliceReader::new(certificate)?;
-    let mut certificate = read_sequence(&mut outer)?;
+fn leading_fields(certificate: &[u8]) -> der::Result<[&[u8]; 4]> {
+    let mut certificate = read_sequence(&mut SliceReader::new(certificate)?)?;
     let mut fields = read_sequence(&mut certificate)?;
-    let first: AnyRef<'_> = fields.decode()?;
-    let has_version = first.tag() == (Tag::ContextSpecific { constructed: true, number: TagNumber(0) });
-    // The version is optional. Without it, the first field was already the serial number.
-    for _serial_signature_issuer in 0..if has_version { 3 } else { 2 } {
-        let _: AnyRef<'_> = fields.decode()?;
+
+    // The version is optional.
+    if Tag::peek(&fields)? == (Tag::ContextSpecific { constructed: true, number: TagNumber(0) }) {
+        fields.tlv_bytes()?;
     }
-    let mut validity = read_sequence(&mut fields)?;
-    Ok((read_time(&mut validity)?, read_time(&mut validity)?))
+    let mut read = |tag| read_value(&mut fields, tag);
+    Ok([read(Tag::Integer)?, read(Tag::Sequence)?, read(Tag::Sequence)?, read(Tag::Sequence)?])
 }
 
 /// Returns a reader for the content of the next sequence.
-fn read_sequence<'r>(reader: &mut SliceReader<'r>) -> der::Result<SliceReader<'r>> {
-    let sequence: AnyRef<'r> = reader.decode()?;
-    sequence.tag().assert_eq(Tag::Sequence)?;
-    SliceReader::new(sequence.value())
+pub(super) fn read_sequence<'r>(reader: &mut SliceReader<'r>) -> der::Result<SliceReader<'r>> {
+    SliceReader::new(read_value(reader, Tag::Sequence)?)
+}
+
+/// Returns the content of the next value, which must have this tag.
+pub(super) fn read_value<'r>(reader: &mut SliceReader<'r>, tag: Tag) -> der::Result<&'r [u8]> {
+    let value: AnyRef<'r> = reader.decode()?;
+    value.tag().assert_eq(tag)?;
+    Ok(value.value())
 }
 
 /// Reads a time: a `UTCTime` with a two-digit year until 2049, a `GeneralizedTime` with a four-digit year from 2050.
-fn read_time(reader: &mut SliceReader<'_>) -> der::Result<SystemTime> {
+pub(super) fn read_time(reader: &mut SliceReader<'_>) -> der::Result<SystemTime> {
     let time: AnyRef<'_> = reader.decode()?;
     match time.tag() {
         Tag::UtcTime => time.decode_as::<asn1::UtcTime>().map(|time| time.to_system_time()),

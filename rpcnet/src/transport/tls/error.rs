@@ -96,6 +96,18 @@ pub enum TlsError {
         /// The error of the system. The message includes it.
         cause: io::Error,
     },
+    /// A source of [`revocation_lists`](super::TlsBuilder::revocation_lists) has no list, or an unreadable one.
+    #[error("cannot use the revocation lists in {origin}: {why}")]
+    #[non_exhaustive]
+    InvalidRevocationList {
+        /// The source of the lists.
+        origin: PemOrigin,
+        /// The reason why it is invalid.
+        why: String,
+    },
+    /// `revocation_lists` is set without roots. A server without roots does not ask its clients for certificates.
+    #[error("`revocation_lists` requires `roots`: without roots, a server accepts every client")]
+    RevocationWithoutRoots,
 }
 
 /// How to create a certificate that TLS accepts. `openssl x509 -req` creates version 1 if it adds no extensions.
@@ -154,7 +166,7 @@ pub(in crate::transport) fn describe(error: &rustls::Error) -> (io::ErrorKind, S
             Certificate::UnknownIssuer => {
                 "the peer's certificate was not issued by one of the configured `roots`".into()
             }
-            Certificate::Revoked => "the peer's certificate is revoked by a list in the configured `roots`".into(),
+            Certificate::Revoked => "the peer's certificate is revoked by a list in the configured `roots` or `revocation_lists`".into(),
             Certificate::Expired | Certificate::ExpiredContext { .. } => {
                 "the peer's certificate has expired: renew it, or correct the clock of this host".into()
             }

@@ -1,14 +1,14 @@
-//! The certificates of this process. Monitoring reads their expiry here, whichever server or client uses them.
+//! The certificates of this process. Monitoring reads their expiry and their problems here, whichever server or client uses them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
     time::SystemTime,
 };
 
 use parking_lot::Mutex;
 
-use super::{Expiry, TlsInner};
+use super::{Expiry, TlsInner, TlsProblem};
 use crate::transport::Identity;
 
 static IN_USE: Mutex<Vec<Weak<TlsInner>>> = Mutex::new(Vec::new());
@@ -32,6 +32,11 @@ pub fn certificates_in_use() -> BTreeMap<Option<Identity>, Expiry> {
         *earliest = expiry.earliest(*earliest);
     }
     expiries
+}
+
+/// Returns the problems of the certificates and revocation lists that this process has loaded. For the other crates of RpcNet.
+pub fn problems_in_use() -> BTreeSet<TlsProblem> {
+    IN_USE.lock().iter().filter_map(Weak::upgrade).flat_map(|tls| tls.problems()).collect()
 }
 
 /// Like `certificates_in_use`, in the form of release 0.2.3.

@@ -19,11 +19,12 @@ use super::{
     error::TlsError,
     expiry::Expiry,
     pem::{Pem, PemText},
+    problem::TlsProblem,
     revocation::UnlessRevoked,
-    trust::Trust,
+    trust::{Trust, TrustFiles},
     verify::IdentityVerifier,
 };
-use crate::{base::log_limit::warning_due, transport::Identity};
+use crate::transport::Identity;
 
 /// The ALPN protocol name (RFC 7301). Both sides require it, so that they never take a connection for one of another
 /// protocol.
@@ -35,13 +36,15 @@ pub(super) struct PemSources {
     /// The certificate of this client or server with its intermediate certificates, and its private key.
     pub(super) certificate_and_key: Option<(Pem, Pem)>,
     pub(super) roots: Option<Pem>,
+    /// The sources of revocation lists besides `roots`.
+    pub(super) lists: Vec<Pem>,
 }
 
 /// The contents of [`PemSources`].
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct PemContents {
     certificate_and_key: Option<(PemText, PemText)>,
-    pub(super) roots: Option<PemText>,
+    pub(super) trust: Option<TrustFiles>,
 }
 
 /// The configuration for new handshakes, replaced as a whole when certificates change.
@@ -67,13 +70,35 @@ pub(super) struct LoadedConfig {
     pub(super) local: Option<LocalCertificate>,
     /// Whether the local certificate or one of the roots was created for development.
     pub(super) is_development: bool,
+    /// Whether one of the lists revokes the local certificate.
+    pub(super) is_revoked: bool,
 }
 
 impl PemSources {
     /// Returns whether a source is a file, which can change.
     pub(super) fn has_files(&self) -> bool {
-        let certificate_and_key = self.certificate_and_key.iter().flat_map(|(chain, key)| [chain, key]);
-        certificate_and_key.chain(&self.roots).any(Pem::is_file)
+        let mut certificate_and_key = self.certificate_and_key.iter().flat_map(|(chain, key)| [chain, key]);
+        certificate_and_key.any(Pem::is_file) || self.can_trust_change()
+    }
+
+    pub(super) fn can_trust_change(&self) -> bool {
+        self.roots.iter().chain(&self.lists).any(Pem::is_file)
+    }
+
+    /// A new process has no earlier lists to keep, so it must not start without those that it was given.
+    pub(super) fn check_lists(&self) -> Result<(), TlsError> {
+        for source in &self.lists {
+            if let Some(why) = source.read()?.required_lists().into_iter().find_map(Result::err) {
+                return Err(TlsError::InvalidRevocationList { origin: source.origin(), why: why.to_owned() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the lists that go with `roots`.
+    pub(super) fn read_trust(&self, roots: PemText) -> TrustFiles {
+        let read = |source: &Pem| source.read().map_err(|error| (source.origin(), error.to_string()));
+        TrustFiles { roots, lists: self.lists.iter().map(read).collect() }
     }
 
     pub(super) fn read(&self) -> Result<PemContents, TlsError> {
@@ -81,7 +106,8 @@ impl PemSources {
             Some((chain, key)) => Some((chain.read()?, key.read()?)),
             None => None,
         };
-        Ok(PemContents { certificate_and_key, roots: self.roots.as_ref().map(Pem::read).transpose()? })
+        let roots = self.roots.as_ref().map(Pem::read).transpose()?;
+        Ok(PemContents { certificate_and_key, trust: roots.map(|roots| self.read_trust(roots)) })
     }
 }
 
@@ -110,14 +136,14 @@ pub(super) struct LocalCertificate {
 impl LoadedConfig {
     pub(super) fn new(
         local: Option<LocalCertificate>,
-        roots: Option<&PemText>,
+        trust: Option<&TrustFiles>,
         previous: Option<&Self>,
         settings: &TlsSettings,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, TlsError> {
         let previous = previous.and_then(|previous| previous.trust.as_deref());
-        let parse = |text| Trust::parse(text, previous, provider.signature_verification_algorithms);
-        let trust = roots.map(parse).transpose()?.map(Arc::new);
+        let parse = |files| Trust::parse(files, previous, provider.signature_verification_algorithms);
+        let trust = trust.map(parse).transpose()?.map(Arc::new);
 
         let is_development = local.as_ref().is_some_and(|local| local.is_development)
             || trust.as_ref().is_some_and(|trust| trust.is_development);
@@ -135,6 +161,10 @@ impl LoadedConfig {
             client_verifier,
             identity: local.as_ref().and_then(|local| local.identity.clone()),
             expiry: local.as_ref().map(|local| local.expiry),
+            is_revoked: local
+                .as_ref()
+                .zip(trust.as_ref())
+                .is_some_and(|(local, trust)| local.is_revoked(trust)),
             local,
             trust,
             is_development,
@@ -145,25 +175,12 @@ impl LoadedConfig {
         self.expiry.map(|expiry| expiry.expires_at)
     }
 
-    /// Logs the problems with which the process keeps running, so that it can reload better files.
-    pub(super) fn log_problems(&self) {
-        self.trust.iter().for_each(|trust| trust.log_unreadable_list());
-
-        let (Some(trust), [certificate, intermediates @ ..]) = (&self.trust, &self.chain[..]) else { return };
-        let is_revoked = |usage| {
-            trust.verify(certificate, intermediates, usage, UnixTime::now()) == Err(CertificateError::Revoked)
-        };
-
-        let identity = self.identity.as_ref().map_or("none", Identity::as_str);
-        if trust.list_count() > 0
-            && [KeyUsage::client_auth(), KeyUsage::server_auth()].into_iter().any(is_revoked)
-            && warning_due("revoked certificate", identity).is_some()
-        {
-            tracing::error!(
-                identity,
-                "the certificate of this process is revoked, so its peers reject it; replace its files"
-            );
+    pub(super) fn problems(&self) -> Vec<TlsProblem> {
+        let mut problems = self.trust.as_ref().map(|trust| trust.lists.problems()).unwrap_or_default();
+        if self.is_revoked {
+            problems.push(TlsProblem::revoked(self.identity.as_ref()));
         }
+        problems
     }
 }
 
@@ -193,6 +210,19 @@ impl LocalCertificate {
             },
         )?;
         Ok(Self { certified_key: Arc::new(certified_key), identity, expiry, is_development })
+    }
+
+    fn is_revoked(&self, trust: &Trust) -> bool {
+        let [certificate, intermediates @ ..] = &self.certified_key.cert[..] else { return false };
+
+        // An expired chain fails before the lists are checked, but it stays revoked.
+        let time = SystemTime::now().min(self.expiry.expires_at).duration_since(SystemTime::UNIX_EPOCH);
+        let time = UnixTime::since_unix_epoch(time.unwrap_or_default());
+
+        let is_revoked =
+            |usage| trust.verify(certificate, intermediates, usage, time) == Err(CertificateError::Revoked);
+        trust.lists.count() > 0
+            && [KeyUsage::client_auth(), KeyUsage::server_auth()].into_iter().any(is_revoked)
     }
 }
 
@@ -230,7 +260,7 @@ fn build_server_verifier(
         Arc::new(IdentityVerifier::new(roots, settings.server_identities.clone(), algorithms))
     };
 
-    if trust.list_count() == 0 { inner } else { Arc::new(UnlessRevoked { inner, trust: Arc::clone(trust) }) }
+    if trust.lists.count() == 0 { inner } else { Arc::new(UnlessRevoked { inner, trust: Arc::clone(trust) }) }
 }
 
 fn build_client_verifier(
@@ -243,7 +273,7 @@ fn build_client_verifier(
     let verifier = if settings.allow_anonymous { verifier.allow_unauthenticated() } else { verifier };
     let inner = verifier.build().expect("there is a root");
 
-    if trust.list_count() == 0 { inner } else { Arc::new(UnlessRevoked { inner, trust: Arc::clone(trust) }) }
+    if trust.lists.count() == 0 { inner } else { Arc::new(UnlessRevoked { inner, trust: Arc::clone(trust) }) }
 }
 
 fn build_client_config(

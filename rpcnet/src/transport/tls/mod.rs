@@ -9,13 +9,18 @@ pub(in crate::transport) mod error;
 mod expiry;
 pub(in crate::transport) mod handshakes;
 mod in_use;
+mod list_file;
 mod listener;
+mod lists;
 mod loaded_config;
 mod pem;
+mod problem;
 #[cfg(feature = "quic")]
 pub(in crate::transport) mod quic;
 mod reload;
 mod revocation;
+mod revocation_list;
+mod signed;
 mod stream;
 #[cfg(all(test, feature = "development"))]
 mod tests;
@@ -50,13 +55,18 @@ pub use self::{
 use self::{
     builder::TlsSettings,
     loaded_config::{LoadedConfig, PemContents, PemSources},
+    problem::ProblemLog,
     stream::EncryptedStream,
     trust::Trust,
 };
 #[doc(hidden)]
 pub use self::{
     expiry::Expiry,
-    in_use::{certificate_expiries, certificates_in_use},
+    in_use::{certificate_expiries, certificates_in_use, problems_in_use},
+    list_file::ListSection,
+    pem::PemText,
+    problem::TlsProblem,
+    revocation_list::RevocationList,
 };
 use super::{
     AcceptedConnection, Address, BoxFuture, BoxStream, Identity, IdentityPattern, Listener, Transport,
@@ -91,8 +101,8 @@ use super::{
 /// - A server with roots accepts only clients with a certificate that these roots have issued, unless
 ///   [`allow_anonymous`](TlsBuilder::allow_anonymous) is set. **A server without roots accepts every client.**
 /// - Only TLS 1.3 is used, without session resumption and early data. Certificates are verified for every connection.
-/// - Revocation lists (`X509 CRL`) can follow the roots in their file. If a reload revokes the certificate of a peer or removes its root,
-///   the connection starts no further calls, and ends within 15 s.
+/// - Revocation lists (`X509 CRL`) can follow the roots in their file, or have [their own files](TlsBuilder::revocation_lists). If a reload
+///   revokes the certificate of a peer or removes its root, the connection starts no further calls, and ends within 15 s.
 #[derive(Debug, Clone)]
 pub struct Tls {
     inner: Arc<TlsInner>,
@@ -110,7 +120,8 @@ struct TlsInner {
     /// The contents of the files from which `loaded_config` was created.
     contents_in_use: Mutex<PemContents>,
     status: watch::Sender<TlsStatus>,
-    /// Passes new roots to the open connections. `None` unless they come from a file.
+    problem_log: Mutex<ProblemLog>,
+    /// Passes new roots and lists to the open connections. `None` unless they come from a file.
     trust_changes: Option<watch::Sender<Arc<Trust>>>,
     /// Reloads changed files. Started by the first connection or listener, because it needs a runtime.
     reload_task: OnceLock<SharedTask>,
@@ -159,11 +170,12 @@ impl Tls {
         let provider = Arc::new(provider());
         let contents = sources.read()?;
         let local = contents.local_certificate(&provider, now)?;
-        let loaded = LoadedConfig::new(local, contents.roots.as_ref(), None, &settings, &provider)?;
+        let loaded = LoadedConfig::new(local, contents.trust.as_ref(), None, &settings, &provider)?;
         let status = TlsStatus { expires_at: loaded.expires_at(), ..TlsStatus::default() };
-        let can_roots_change = sources.roots.as_ref().is_some_and(Pem::is_file);
+        let trust = if sources.can_trust_change() { loaded.trust.clone() } else { None };
         let inner = TlsInner {
-            trust_changes: loaded.trust.clone().filter(|_| can_roots_change).map(watch::Sender::new),
+            trust_changes: trust.map(watch::Sender::new),
+            problem_log: Mutex::default(),
             sources,
             settings,
             underlying_transport,
@@ -184,7 +196,8 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// Returns an error if the files cannot be read or are invalid. The previous certificates then stay in use.
+    /// Returns an error if the files cannot be read or are invalid. The previous certificates then stay in use. An unreadable revocation
+    /// list is only logged, so that it delays no renewal.
     pub fn reload(&self) -> Result<bool, TlsError> {
         self.inner.reload()
     }
@@ -198,6 +211,12 @@ impl Tls {
     /// Returns the identity of the local certificate, or `None` without a certificate.
     pub fn identity(&self) -> Option<Identity> {
         self.inner.loaded_config().identity.clone()
+    }
+
+    /// Returns whether one of the lists revokes the local certificate. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn is_revoked(&self) -> bool {
+        self.inner.loaded_config().is_revoked
     }
 
     /// Returns the patterns of [`TlsBuilder::server_identity`], except those for a whole domain, which match clients too. For

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem, pem::PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem, pem::PemObject};
 
 use super::error::TlsError;
 use crate::base::text;
@@ -51,15 +51,21 @@ impl Pem {
         matches!(self.0, PemSource::File(_))
     }
 
-    pub(super) fn read(&self) -> Result<PemText, TlsError> {
-        let (origin, bytes) = match &self.0 {
-            PemSource::File(path) => {
-                let bytes = text::read_bytes(path).map_err(TlsError::read_error(path))?;
-                (PemOrigin(Some(path.as_path().into())), bytes.into())
-            }
-            PemSource::Bytes(bytes) => (PemOrigin(None), Arc::clone(bytes)),
+    pub(super) fn origin(&self) -> PemOrigin {
+        match &self.0 {
+            PemSource::File(path) => PemOrigin(Some(path.as_path().into())),
+            PemSource::Bytes(_) => PemOrigin(None),
+        }
+    }
+
+    /// Returns the current content with its parsers. For `rpcnet-cli`, which must read files as a process does.
+    #[doc(hidden)]
+    pub fn read(&self) -> Result<PemText, TlsError> {
+        let bytes = match &self.0 {
+            PemSource::File(path) => text::read_bytes(path).map_err(TlsError::read_error(path))?.into(),
+            PemSource::Bytes(bytes) => Arc::clone(bytes),
         };
-        Ok(PemText { origin, bytes })
+        Ok(PemText { origin: self.origin(), bytes })
     }
 }
 
@@ -106,14 +112,34 @@ impl fmt::Display for PemOrigin {
 
 /// PEM text that was read from a [`Pem`].
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct PemText {
+pub struct PemText {
     pub(super) origin: PemOrigin,
     bytes: Arc<[u8]>,
 }
 
+impl fmt::Debug for PemText {
+    /// Omits the text, which may be a private key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PemText").field(&self.origin).finish()
+    }
+}
+
 impl PemText {
-    /// Parses all certificates. Returns an error if there is none.
-    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    /// Returns the content as it was read.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub(super) fn with_bytes(&self, bytes: Vec<u8>) -> Self {
+        Self { origin: self.origin.clone(), bytes: bytes.into() }
+    }
+
+    /// Parses all certificates.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the text is invalid, or has no certificate.
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let what = "certificate";
         let certificates: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&self.clean_lines(what)?).collect();
@@ -126,15 +152,12 @@ impl PemText {
         }
     }
 
-    pub(super) fn revocation_lists(&self) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-        let what = "revocation list";
-        let lists: Result<_, _> =
-            CertificateRevocationListDer::pem_slice_iter(&self.clean_lines(what)?).collect();
-        lists.map_err(|error| self.invalid_pem_error(what, describe(&error)))
-    }
-
     /// Parses the first private key.
-    pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the text is invalid, or has no key.
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let what = "private key";
         let is_encrypted = || String::from_utf8_lossy(&self.bytes).contains("ENCRYPTED");
 

@@ -11,7 +11,8 @@ use super::{
     TlsError, TlsInner,
     expiry::ExpiryLog,
     loaded_config::{LoadedConfig, LocalCertificate, PemContents},
-    pem::{Pem, PemText},
+    problem::TlsProblem,
+    trust::TrustFiles,
 };
 use crate::base::background::Movable;
 
@@ -49,16 +50,29 @@ impl TlsInner {
         let result = self.reload_all(&mut contents_in_use);
 
         // An expired or half replaced certificate of this process must not keep a revoked peer in.
-        if result.is_err()
-            && let Some(Ok(roots)) = self.sources.roots.as_ref().map(Pem::read)
-            && contents_in_use.roots.as_ref() != Some(&roots)
-            && let Ok(revocation_lists) =
-                self.apply(self.loaded_config().local.clone(), Some(&roots), &contents_in_use)
-        {
-            contents_in_use.roots = Some(roots);
-            tracing::info!(revocation_lists, "roots reloaded");
+        if result.is_err() {
+            self.reload_trust(&mut contents_in_use);
         }
+        self.log_problems();
         result
+    }
+
+    /// Applies the current lists with the current roots, or else with the previous ones.
+    fn reload_trust(&self, contents_in_use: &mut PemContents) {
+        let current = self.sources.roots.as_ref().and_then(|roots| roots.read().ok());
+        let previous = contents_in_use.trust.as_ref().map(|files| files.roots.clone());
+
+        for files in current.into_iter().chain(previous).map(|roots| self.sources.read_trust(roots)) {
+            if contents_in_use.trust.as_ref() == Some(&files) {
+                return;
+            }
+            if let Ok(revocation_lists) =
+                self.apply(self.loaded_config().local.clone(), Some(&files), contents_in_use)
+            {
+                contents_in_use.trust = Some(files);
+                return tracing::info!(revocation_lists, "roots reloaded");
+            }
+        }
     }
 
     fn reload_all(&self, contents_in_use: &mut PemContents) -> Result<bool, TlsError> {
@@ -70,7 +84,7 @@ impl TlsInner {
         }
 
         let local = contents.local_certificate(&self.provider, SystemTime::now())?;
-        let revocation_lists = self.apply(local, contents.roots.as_ref(), contents_in_use)?;
+        let revocation_lists = self.apply(local, contents.trust.as_ref(), contents_in_use)?;
         *contents_in_use = contents;
 
         let expires_at = self.loaded_config().expires_at();
@@ -85,29 +99,33 @@ impl TlsInner {
     fn apply(
         &self,
         local: Option<LocalCertificate>,
-        roots: Option<&PemText>,
+        files: Option<&TrustFiles>,
         replaced: &PemContents,
     ) -> Result<usize, TlsError> {
         let loaded =
-            LoadedConfig::new(local, roots, Some(&self.loaded_config()), &self.settings, &self.provider)?;
-        loaded.log_problems();
-
-        let count_lists = |loaded: &LoadedConfig| loaded.trust.as_ref().map_or(0, |trust| trust.list_count());
-        let (trust, lists) = (loaded.trust.clone(), count_lists(&loaded));
-        if lists == 0 && count_lists(&self.loaded_config()) > 0 {
-            tracing::warn!(
-                "the new file of roots has no revocation list; if it is an outdated copy, revoked certificates work again"
-            );
-        }
+            LoadedConfig::new(local, files, Some(&self.loaded_config()), &self.settings, &self.provider)?;
+        let trust = loaded.trust.clone();
         *self.loaded_config.write() = Arc::new(loaded);
 
         // In this order, each connection has the new roots in its handshake, or learns of them.
-        if roots != replaced.roots.as_ref()
+        if files != replaced.trust.as_ref()
             && let (Some(changes), Some(trust)) = (&self.trust_changes, &trust)
         {
             changes.send_replace(Arc::clone(trust));
         }
-        Ok(lists)
+        Ok(trust.map_or(0, |trust| trust.lists.count()))
+    }
+
+    pub(super) fn problems(&self) -> Vec<TlsProblem> {
+        let mut problems = self.loaded_config().problems();
+        if self.status.borrow().error.is_some() {
+            problems.push(TlsProblem::failed_reload());
+        }
+        problems
+    }
+
+    fn log_problems(&self) {
+        self.problem_log.lock().update(Instant::now().into_std(), &self.loaded_config().problems());
     }
 
     /// Reads the files again. Logs a failure and stores it in the status, once per message.
@@ -153,7 +171,7 @@ async fn reload_periodically(tls: Weak<TlsInner>, interval: Duration) {
 /// Checks the certificate in use, until the last handle is dropped.
 async fn log_expiry(tls: Weak<TlsInner>, interval: Duration) {
     // A program often loads its certificates before it has a log.
-    tls.upgrade().inspect(|tls| tls.loaded_config().log_problems());
+    tls.upgrade().inspect(|tls| tls.log_problems());
 
     let mut log = ExpiryLog::default();
     while let Some(loaded) = tls.upgrade().map(|tls| tls.loaded_config())

@@ -239,3 +239,21 @@ async fn plain_text_on_an_encrypted_connection_is_not_delivered_and_ends_it() {
     assert_eq!(received, b"encrypted");
     assert!(error.to_string().contains("the peer does not speak TLS"), "{error}");
 }
+
+#[test]
+fn revocation_lists_need_roots_and_a_list_or_a_comment() {
+    let authority = CertificateAuthority::new().unwrap();
+    let issued = authority.issue(["localhost"]).unwrap();
+    let builder = |text| {
+        Tls::builder()
+            .certificate(issued.chain.clone(), issued.key.clone())
+            .revocation_lists(Pem::from_bytes(text))
+    };
+
+    assert!(matches!(builder("# none").build(), Err(TlsError::RevocationWithoutRoots)));
+    builder("\u{feff}# none\r\n\r\n  # yet").roots(authority.roots()).build().unwrap();
+    for text in ["", "\n", "# list\nnot found"] {
+        let result = builder(text).roots(authority.roots()).build();
+        assert!(matches!(result, Err(TlsError::InvalidRevocationList { .. })), "{text:?}");
+    }
+}

@@ -1,99 +1,82 @@
-//! The roots and the revocation lists, which share one file.
-//!
-//! With `with_crls`, rustls would read only the first list of each authority, and one list with a wrong signature would lock out all of its
-//! certificates. Each list therefore goes to the verifier alone, and only for a certificate whose serial number it contains.
+//! Decides which certificates are accepted, by the roots and the revocation lists.
 
 use std::sync::Arc;
 
 use rustls::{
     CertificateError, RootCertStore,
     crypto::WebPkiSupportedAlgorithms,
-    pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime},
+    pki_types::{CertificateDer, TrustAnchor, UnixTime},
 };
-use webpki::{
-    CertRevocationList, EndEntityCert, KeyUsage, OwnedCertRevocationList, RevocationOptionsBuilder,
-    UnknownStatusPolicy, VerifiedPath,
-};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::{
     certificate,
     error::TlsError,
+    lists::{Authority, GivenList, Lists},
     pem::{PemOrigin, PemText},
+    signed::Signed,
 };
-use crate::base::log_limit::warning_due;
 
-/// The number of earlier lists that stay in use beside an unreadable one. It can stay for good, while other lists change each hour.
-const KEPT_LISTS_MAX: usize = 32;
-
-#[derive(Debug)]
-struct List {
-    encoded: CertificateRevocationListDer<'static>,
-    parsed: CertRevocationList<'static>,
+/// The contents of the files from which a [`Trust`] is made.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct TrustFiles {
+    pub(super) roots: PemText,
+    /// `Err` has a file that cannot be read, and the reason.
+    pub(super) lists: Vec<Result<PemText, (PemOrigin, String)>>,
 }
 
-/// Decides which certificates are accepted.
+impl TrustFiles {
+    fn given_lists(&self) -> Vec<GivenList> {
+        let given =
+            |text: &PemText, list: Result<_, &str>| (text.origin.clone(), list.map_err(str::to_owned));
+        let sections = self.roots.list_sections().into_iter();
+        let mut lists = Vec::from_iter(sections.map(|section| given(&self.roots, section.list)));
+
+        for file in &self.lists {
+            match file {
+                Ok(text) => lists.extend(text.required_lists().into_iter().map(|list| given(text, list))),
+                Err((origin, cause)) => lists.push((origin.clone(), Err(cause.clone()))),
+            }
+        }
+        lists
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Arc<RootCertStore>,
     /// Whether one of the roots was created for development.
     pub(super) is_development: bool,
-    /// They also apply after their `nextUpdate`, because a revocation does not end.
-    lists: Vec<Arc<List>>,
-    /// The number of a list in the file, and its fault.
-    unreadable_list: Option<(usize, webpki::Error)>,
+    pub(super) lists: Lists,
+    /// The certificates of `roots`, and their names and keys, each in the same order.
+    certificates: Vec<CertificateDer<'static>>,
+    authorities: Vec<Authority>,
     algorithms: WebPkiSupportedAlgorithms,
-    origin: PemOrigin,
 }
 
 impl Trust {
-    /// An unreadable list is not an error, because it must neither stop the program nor block the renewal of its certificate.
     pub(super) fn parse(
-        text: &PemText,
+        files: &TrustFiles,
         previous: Option<&Self>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, TlsError> {
+        let certificates = files.roots.roots()?;
         let (mut roots, mut is_development) = (RootCertStore::empty(), false);
-        for root in text.certificates()? {
-            is_development |= certificate::name_contains(&root, certificate::DEVELOPMENT_NAME);
-            roots.add(root).map_err(|error| text.invalid_pem_error("root certificate", error))?;
+        for root in &certificates {
+            is_development |= certificate::name_contains(root, certificate::DEVELOPMENT_NAME);
+            roots
+                .add(root.clone())
+                .map_err(|error| files.roots.invalid_pem_error("root certificate", error))?;
         }
 
-        let (mut lists, mut unreadable_list) = (Vec::new(), None);
-        for (number, encoded) in (1..).zip(text.revocation_lists()?) {
-            match OwnedCertRevocationList::from_der(&encoded) {
-                Ok(list) => lists.push(Arc::new(List { parsed: list.into(), encoded })),
-                Err(error) => unreadable_list = Some((number, error)),
-            }
+        let authorities = Vec::from_iter(roots.roots.iter().map(authority_of));
+        let mut lists = Lists::new(files.given_lists(), &authorities, algorithms);
+        if let Some(previous) = previous {
+            let removed_roots = previous.authorities.iter().filter(|root| !authorities.contains(root));
+            lists.continue_from(&previous.lists, &Vec::from_iter(removed_roots.cloned()));
         }
 
-        // The unreadable list may have replaced one whose certificates must stay revoked.
-        if let Some(previous) = previous.filter(|_| unreadable_list.is_some()) {
-            let missing =
-                previous.lists.iter().filter(|old| lists.iter().all(|new| new.encoded != old.encoded));
-            let kept = Vec::from_iter(missing.take(KEPT_LISTS_MAX).cloned());
-            lists.extend(kept);
-        }
-
-        let origin = text.origin.clone();
-        Ok(Self { roots: Arc::new(roots), is_development, lists, unreadable_list, algorithms, origin })
-    }
-
-    pub(super) fn log_unreadable_list(&self) {
-        if let Some((number, error)) = &self.unreadable_list
-            && warning_due("unreadable revocation list", &self.origin.to_string()).is_some()
-        {
-            tracing::error!(
-                file = %self.origin,
-                number,
-                %error,
-                "a revocation list is unreadable, so it revokes nothing; it must be a complete list of version 2, which OpenSSL \
-                 writes if its configuration has `crlnumber`"
-            );
-        }
-    }
-
-    pub(super) fn list_count(&self) -> usize {
-        self.lists.len()
+        Ok(Self { roots: Arc::new(roots), is_development, lists, certificates, authorities, algorithms })
     }
 
     /// Checks that a chain, which was valid at `time`, leads to a root without a revoked certificate.
@@ -105,8 +88,7 @@ impl Trust {
         time: UnixTime,
     ) -> Result<(), CertificateError> {
         let check_lists = |path: &VerifiedPath<'_>| {
-            let is_revoked = self.lists.iter().any(|list| self.revokes(&list.parsed, path, usage, time));
-            if is_revoked { Err(webpki::Error::CertRevoked) } else { Ok(()) }
+            if self.is_path_revoked(path) { Err(webpki::Error::CertRevoked) } else { Ok(()) }
         };
 
         let certificate = EndEntityCert::try_from(certificate).map_err(|_| CertificateError::BadEncoding)?;
@@ -126,53 +108,56 @@ impl Trust {
         }
     }
 
-    fn revokes(
-        &self,
-        list: &CertRevocationList<'_>,
-        path: &VerifiedPath<'_>,
-        usage: KeyUsage,
-        time: UnixTime,
-    ) -> bool {
-        let is_listed = |certificate: &webpki::Cert<'_>| {
-            certificate.issuer() == list.issuer()
-                && matches!(list.find_serial(certificate.serial()), Ok(Some(_)))
-        };
-        if !is_listed(path.end_entity()) && !path.intermediate_certificates().any(is_listed) {
-            return false;
+    fn is_path_revoked(&self, path: &VerifiedPath<'_>) -> bool {
+        let intermediates = || path.intermediate_certificates();
+        let serials =
+            [path.end_entity().serial()].into_iter().chain(intermediates().map(webpki::Cert::serial));
+        let issuers = intermediates()
+            .map(|issuer| Authority {
+                name: issuer.subject().to_vec(),
+                key: issuer.subject_public_key_info(),
+            })
+            .chain([authority_of(path.anchor())]);
+
+        let mut is_revoked = false;
+        for (serial, issuer) in serials.zip(issuers) {
+            self.lists.find_lists_of(&issuer);
+            is_revoked |= self.lists.revoke(&issuer, serial);
         }
 
-        // Only the certificates of the path. With further ones, the peer could select the error.
-        let intermediates = Vec::from_iter(path.intermediate_certificates().map(webpki::Cert::der));
-        let (lists, root) = ([list], std::slice::from_ref(path.anchor()));
-        let options = RevocationOptionsBuilder::new(&lists).expect("there is a list");
-        let options = Some(options.with_status_policy(UnknownStatusPolicy::Allow).build());
-
-        match path.end_entity().verify_for_usage(
-            self.algorithms.all,
-            root,
-            &intermediates,
-            time,
-            usage,
-            options,
-            None,
-        ) {
-            Ok(_) => false,
-            // Two authorities can have the same name and the same serial numbers.
-            Err(
-                webpki::Error::InvalidCrlSignatureForPublicKey
-                | webpki::Error::UnsupportedCrlSignatureAlgorithmForPublicKeyContext(_),
-            ) => {
-                if let Some(suppressed) = warning_due("foreign revocation list", "") {
-                    tracing::warn!(
-                        file = %self.origin,
-                        suppressed,
-                        "a listed certificate is accepted, because its authority has not signed the revocation list"
-                    );
-                }
-                false
-            }
-            // This includes an intermediate authority without `cRLSign`.
-            Err(_) => true,
-        }
+        // The roots can have two certificates with one name and key, of which only one is revoked.
+        let root = self.roots.roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
+        is_revoked || root.is_some_and(|root| self.is_root_revoked(root))
     }
+
+    /// A chain ends at the first authority that is in the roots. That can be an intermediate one, so the check continues above it.
+    fn is_root_revoked(&self, mut index: usize) -> bool {
+        // Authorities that have signed each other form a cycle.
+        for _ in 0..self.certificates.len() {
+            let (root, own) = (&self.certificates[index], &self.authorities[index]);
+            let (Ok(signed), Ok((serial, issuer))) =
+                (Signed::parse(root), certificate::serial_and_issuer(root))
+            else {
+                return false;
+            };
+
+            // A root cannot revoke itself: with OpenSSL, it can have the serial number of a certificate that it has issued.
+            let is_issuer = |other: &Authority| {
+                other != own
+                    && other.name == issuer
+                    && signed.is_signed_by(&other.key, self.algorithms).unwrap_or(true)
+            };
+            if self.lists.signers().any(|signer| self.lists.revoke(signer, serial) && is_issuer(signer)) {
+                return true;
+            }
+
+            let Some(parent) = self.authorities.iter().position(is_issuer) else { return false };
+            index = parent;
+        }
+        false
+    }
+}
+
+fn authority_of(root: &TrustAnchor<'_>) -> Authority {
+    Authority { name: root.subject.to_vec(), key: webpki::spki_for_anchor(root) }
 }

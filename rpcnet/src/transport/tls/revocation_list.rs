@@ -1,0 +1,218 @@
+//! Decodes one revocation list.
+//!
+//! webpki rejects lists of version 1 and delta lists, and ignores those whose distribution point or scope differs from that of a
+//! certificate. This matters for a proof that a certificate is *not* revoked. Here, lists only revoke, and a serial number is unique
+//! for its authority, so each entry counts.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use der::{Reader, SliceReader, Tag, asn1::AnyRef};
+use rustls::{
+    crypto::WebPkiSupportedAlgorithms,
+    pki_types::{CertificateDer, SubjectPublicKeyInfoDer},
+};
+
+use super::{
+    certificate::{read_sequence, read_time, read_value},
+    signed::Signed,
+};
+
+/// The encoded identifiers of extensions, from RFC 5280, sections 5.2 and 5.3.
+const LIST_NUMBER: &[u8] = &[85, 29, 20];
+const REASON: &[u8] = &[85, 29, 21];
+const DELTA_INDICATOR: &[u8] = &[85, 29, 27];
+const DISTRIBUTION_POINT: &[u8] = &[85, 29, 28];
+const CERTIFICATE_ISSUER: &[u8] = &[85, 29, 29];
+
+/// The encoded reason `removeFromCRL`, with which a delta list names a certificate that is no longer revoked.
+const NO_LONGER_REVOKED: &[u8] = &[10, 1, 8];
+
+/// The serial numbers that an authority has revoked. For `rpcnet-cli`.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct RevocationList {
+    /// The time of each revocation, by the serial number.
+    pub revoked: BTreeMap<Vec<u8>, SystemTime>,
+    pub(super) issuer: Vec<u8>,
+    encoded: Vec<u8>,
+    issued_at: Option<SystemTime>,
+    /// The length and the bytes of the encoded number, which have the order of its value.
+    number: Option<(usize, Vec<u8>)>,
+    distribution_point: Option<Vec<u8>>,
+    is_delta: bool,
+    has_foreign_entries: bool,
+}
+
+impl RevocationList {
+    /// `Err` has the reason why the list is unreadable.
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
+        let list = Self::decode(bytes).map_err(|_| "its content is damaged, or is not a list")?;
+        if list.has_foreign_entries {
+            return Err("it is an indirect list, with the certificates of other authorities");
+        }
+        Ok(list)
+    }
+
+    /// ```text
+    /// SEQUENCE { version OPTIONAL, algorithm, issuer, thisUpdate, nextUpdate OPTIONAL,
+    ///            entries SEQUENCE OPTIONAL, [0] extensions OPTIONAL }
+    /// ```
+    fn decode(bytes: &[u8]) -> der::Result<Self> {
+        let signed = Signed::parse(bytes)?;
+        let mut fields = signed.fields()?;
+        let mut list = Self { encoded: signed.encoded.to_vec(), ..Self::default() };
+
+        read_optional(&mut fields, Tag::Integer)?;
+        read_value(&mut fields, Tag::Sequence)?;
+        list.issuer = read_value(&mut fields, Tag::Sequence)?.to_vec();
+        let issued_at = read_time(&mut fields)?;
+        list.issued_at = Some(issued_at);
+
+        // A list also applies after its `nextUpdate`, because a revocation does not end.
+        read_optional(&mut fields, Tag::UtcTime)?;
+        read_optional(&mut fields, Tag::GeneralizedTime)?;
+
+        let mut entries = SliceReader::new(read_optional(&mut fields, Tag::Sequence)?.unwrap_or_default())?;
+        while !entries.is_finished() {
+            list.add_entry(read_sequence(&mut entries)?, issued_at)?;
+        }
+
+        if !fields.is_finished() {
+            let extensions = read_extensions(&mut SliceReader::new(fields.decode::<AnyRef<'_>>()?.value())?)?;
+            list.number = extensions.get(LIST_NUMBER).map(|number| (number.len(), number.to_vec()));
+            list.distribution_point = extensions.get(DISTRIBUTION_POINT).map(|point| point.to_vec());
+            list.is_delta = extensions.contains_key(DELTA_INDICATOR);
+        }
+        Ok(list)
+    }
+
+    /// Reads `serialNumber, revocationDate, extensions OPTIONAL`.
+    fn add_entry(&mut self, mut entry: SliceReader<'_>, issued_at: SystemTime) -> der::Result<()> {
+        let serial = read_value(&mut entry, Tag::Integer)?;
+        let revoked_at = read_time(&mut SliceReader::new(entry.tlv_bytes()?)?).unwrap_or(issued_at);
+        let extensions = read_extensions(&mut entry)?;
+
+        self.has_foreign_entries |= extensions.contains_key(CERTIFICATE_ISSUER);
+        if extensions.get(REASON) != Some(&NO_LONGER_REVOKED) {
+            self.revoked.insert(serial.to_vec(), revoked_at);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a process with this root applies the list to the certificates of the root.
+    pub fn is_from(&self, root: &CertificateDer<'_>) -> bool {
+        webpki::anchor_from_trusted_cert(root).is_ok_and(|root| {
+            *root.subject == *self.issuer
+                && self.is_signed_by(
+                    &webpki::spki_for_anchor(&root),
+                    super::provider().signature_verification_algorithms,
+                )
+        })
+    }
+
+    /// With an unsupported algorithm such as SHA-1, the name of the issuer decides. The list comes from the operator's own files.
+    pub(super) fn is_signed_by(
+        &self,
+        key: &SubjectPublicKeyInfoDer<'_>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> bool {
+        Signed::parse(&self.encoded).is_ok_and(|signed| signed.is_signed_by(key, algorithms).unwrap_or(true))
+    }
+
+    /// Returns whether this list is a later edition of another one of its authority.
+    pub(super) fn follows(&self, earlier: &Self) -> bool {
+        let has_same_scope =
+            self.distribution_point == earlier.distribution_point && self.is_delta == earlier.is_delta;
+
+        // Two programs that sign for one authority have unrelated numbers, so the time must agree.
+        let by_number = self.number.as_ref().zip(earlier.number.as_ref()).map(|(own, other)| own.cmp(other));
+        let orders = [self.issued_at.cmp(&earlier.issued_at)].into_iter().chain(by_number);
+
+        has_same_scope
+            && orders.clone().all(|order| order.is_ge())
+            && orders.clone().any(|order| order.is_gt())
+    }
+}
+
+fn read_optional<'r>(reader: &mut SliceReader<'r>, tag: Tag) -> der::Result<Option<&'r [u8]>> {
+    if reader.is_finished() || Tag::peek(reader)? != tag {
+        return Ok(None);
+    }
+    read_value(reader, tag).map(Some)
+}
+
+/// Reads an optional sequence of `SEQUENCE { identifier, critical OPTIONAL, value }`.
+fn read_extensions<'r>(reader: &mut SliceReader<'r>) -> der::Result<BTreeMap<&'r [u8], &'r [u8]>> {
+    let mut sequence = SliceReader::new(read_optional(reader, Tag::Sequence)?.unwrap_or_default())?;
+    let mut extensions = BTreeMap::new();
+
+    while !sequence.is_finished() {
+        let mut extension = read_sequence(&mut sequence)?;
+        let identifier = read_value(&mut extension, Tag::ObjectIdentifier)?;
+        read_optional(&mut extension, Tag::Boolean)?;
+        extensions.insert(identifier, read_value(&mut extension, Tag::OctetString)?);
+    }
+    Ok(extensions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tagged(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+        let value = parts.concat();
+        [vec![tag, value.len().try_into().unwrap()], value].concat()
+    }
+
+    /// Returns a list of version 1 without `nextUpdate`. Its entry has the serial number 7, and this extension.
+    fn list_with(identifier: &[u8], value: &[u8]) -> Vec<u8> {
+        let (empty, time) = (tagged(0x30, &[]), tagged(0x17, &[b"200101000000Z"]));
+        let extension = tagged(0x30, &[&tagged(6, &[identifier]), &tagged(4, &[value])]);
+        let entry = tagged(0x30, &[&[2, 1, 7], &time, &tagged(0x30, &[&extension])]);
+
+        let content = tagged(0x30, &[&empty, &empty, &time, &tagged(0x30, &[&entry])]);
+        tagged(0x30, &[&content, &empty, &[3, 1, 0]])
+    }
+
+    #[test]
+    fn an_entry_revokes_unless_it_ends_a_revocation_or_is_of_another_authority() {
+        let count = |identifier, value| {
+            RevocationList::parse(&list_with(identifier, value)).map(|list| list.revoked.len())
+        };
+
+        assert_eq!(count(REASON, &[10, 1, 6]), Ok(1));
+        assert_eq!(count(REASON, NO_LONGER_REVOKED), Ok(0));
+        assert!(count(CERTIFICATE_ISSUER, &[]).unwrap_err().contains("indirect"));
+    }
+
+    #[test]
+    fn a_truncated_list_is_unreadable_and_no_changed_byte_causes_a_panic() {
+        let list = list_with(REASON, &[10, 1, 6]);
+
+        for index in 0..list.len() {
+            assert!(RevocationList::parse(&list[..index]).is_err());
+            for byte in 0..=u8::MAX {
+                let _ = RevocationList::parse(&[&list[..index], &[byte], &list[index + 1..]].concat());
+            }
+        }
+    }
+
+    #[test]
+    fn a_list_follows_one_with_its_scope_if_neither_its_time_nor_its_number_is_lower() {
+        let list = |seconds, number: Option<u8>| RevocationList {
+            issued_at: Some(SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds)),
+            number: number.map(|number| (1, vec![number])),
+            ..RevocationList::default()
+        };
+        let earlier = list(5, Some(5));
+
+        for later in [list(5, Some(6)), list(6, Some(5)), list(6, None)] {
+            assert!(later.follows(&earlier), "{later:?}");
+        }
+        let delta = RevocationList { is_delta: true, ..list(6, Some(6)) };
+        let shard = RevocationList { distribution_point: Some(vec![1]), ..list(6, Some(6)) };
+        for other in [list(5, Some(5)), list(4, Some(6)), list(6, Some(4)), delta, shard] {
+            assert!(!other.follows(&earlier), "{other:?}");
+        }
+    }
+}
