@@ -2,7 +2,10 @@
 
 use std::{convert::Infallible, fmt, io};
 
-use rpcnet::{AnyChannel, DrainReport, Server, Service, transport::BoxFuture};
+use rpcnet::{
+    AnyChannel, DrainReport, Server, Service,
+    transport::{BoxFuture, tls::Tls},
+};
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use rpcnet_http::HttpServer;
 
@@ -300,6 +303,10 @@ impl App {
         self.parts.http.set_starting(true);
         self.components.current().checks.add(name, check);
         self
+    }
+
+    pub(crate) fn ready_unless_revoked(&mut self, certificate: Option<Tls>) {
+        self.components.current().checks.certificate = certificate;
     }
 
     /// Announces the services, and serves until the process gets SIGTERM or Ctrl-C. Then [drains](ClusterMembership::drain) the

@@ -357,8 +357,10 @@ impl AppBuilder {
         let limit_overrides = self.environment.method_limits.clone();
         let worker = Worker::new(server, &node, clients, shares_records, limit_overrides);
         let has_fixed_id = self.environment.node_id.is_some();
+        let certificate = self.security.as_ref().map(Security::tls);
 
         let mut app = self.into_app(Some(worker), node.clone(), http)?;
+        app.ready_unless_revoked(certificate);
         if has_fixed_id {
             app = app.ready_when("RPCNET_NODE_ID", move || readiness::check_node_id(node.clone()));
         }

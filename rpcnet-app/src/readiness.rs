@@ -3,7 +3,7 @@
 use std::{convert::Infallible, fmt, future::poll_fn, task::Poll, time::Duration};
 
 use rpcnet::{
-    transport::BoxFuture,
+    transport::{BoxFuture, tls::Tls},
     workspace::{warning_due, watch},
 };
 use rpcnet_cluster::ClusterMembership;
@@ -125,9 +125,11 @@ impl Readiness {
     async fn repeat(&self, index: usize, mut checks: Checks) -> Infallible {
         loop {
             let result = checks.run().await;
-            self.state.send_modify(|state| self.record(state, index, result));
+            let has_passed = result.is_ok();
+            let problem = checks.check_certificate().and(result).err();
+            self.state.send_modify(|state| self.record(state, index, has_passed, problem));
 
-            if checks.checks.is_empty() {
+            if checks.checks.is_empty() && checks.certificate.is_none() {
                 return std::future::pending().await;
             }
             let has_passed = self.state.borrow().components[index].has_passed;
@@ -136,10 +138,10 @@ impl Readiness {
     }
 
     /// Records the result of a round, and reports the first problem of any component.
-    fn record(&self, state: &mut State, index: usize, result: Result<(), String>) {
+    fn record(&self, state: &mut State, index: usize, has_passed: bool, problem: Option<String>) {
         let component = &mut state.components[index];
-        component.has_passed |= result.is_ok();
-        component.problem = result.err();
+        component.has_passed |= has_passed;
+        component.problem = problem;
 
         let current = self.node.not_ready_reason();
         if current.is_some() && current != state.reported {
@@ -160,6 +162,8 @@ impl Readiness {
 #[derive(Default)]
 pub(crate) struct Checks {
     checks: Vec<(String, Exclusive<CheckFn>)>,
+    /// The worker is not ready while this certificate is revoked.
+    pub(crate) certificate: Option<Tls>,
 }
 
 impl Checks {
@@ -173,6 +177,15 @@ impl Checks {
             Box::pin(async { result.await.map_err(|error| error.to_string()) })
         });
         self.checks.push((name.to_owned(), Exclusive::new(check)));
+    }
+
+    /// Unlike the other checks, this one does not delay the start. All replicas can share the certificate, and still be needed by
+    /// their tasks, and by clients without the list.
+    fn check_certificate(&self) -> Result<(), String> {
+        if self.certificate.as_ref().is_some_and(Tls::is_revoked) {
+            return Err("its certificate is revoked; replace its files".to_owned());
+        }
+        Ok(())
     }
 
     /// Returns the reason of the first check that fails.
