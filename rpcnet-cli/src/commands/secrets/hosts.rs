@@ -2,15 +2,15 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
     net::IpAddr,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
 use rcgen::SanType;
-use x509_parser::{extensions::GeneralName, pem::parse_x509_pem};
+use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
+use super::read_pem;
 use crate::output::{self, units};
 
 /// Each certificate has these, for the HTTP port of its own process.
@@ -94,8 +94,8 @@ struct Certificate {
 
 impl Certificate {
     fn read(path: PathBuf) -> Option<Self> {
-        let (_, pem) = parse_x509_pem(&fs::read(&path).ok()?).ok()?;
-        let certificate = pem.parse_x509().ok()?;
+        let chain = read_pem(&path).ok()?.certificates().ok()?;
+        let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
         let issued_at =
             (certificate.validity().not_before.timestamp(), path.metadata().ok()?.modified().ok()?);
 

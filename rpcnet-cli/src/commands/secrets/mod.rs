@@ -1,6 +1,7 @@
 //! The commands `rpcnet secrets init` and `rpcnet secrets issue`. Unlike `revoke`, they never replace a file.
 
 mod hosts;
+mod list_files;
 mod revoke;
 
 use std::{
@@ -16,8 +17,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SanType,
 };
+use rpcnet::transport::tls::{Pem, PemText, TlsError};
 use serde_json::{Value, json};
-use x509_parser::pem::parse_x509_pem;
+use x509_parser::parse_x509_certificate;
 
 use self::hosts::Hosts;
 use crate::{
@@ -37,8 +39,8 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 const DOMAIN_DEFAULT: &str = "prod";
 const DOMAIN_FILE: &str = "trust-domain";
 
-/// The files of which each member of the cluster gets a copy. A caller gets only `ca.crt`.
-const SHARED_FILES: [&str; 3] = ["ca.crt", "gossip.keys", "monitoring.token"];
+/// The files of which each member of the cluster gets a copy, besides `ca.crt`.
+const MEMBER_FILES: [&str; 2] = ["gossip.keys", "monitoring.token"];
 
 /// The kinds of folders.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -169,8 +171,9 @@ fn create_authority(folder: &Path, domain: &str) -> rpcnet::Result<()> {
 struct Authority {
     folder: PathBuf,
     issuer: Issuer<'static, KeyPair>,
+    /// The first certificate of `ca.crt`, in DER.
+    root: Vec<u8>,
     domain: String,
-    shared_files: Vec<(&'static str, String)>,
 }
 
 struct Issued {
@@ -191,15 +194,15 @@ impl Authority {
         }
         let read = |name: &str| read_file(&folder.join(name).to_string_lossy());
 
-        let key = KeyPair::from_pem(&read("ca.key")?)
+        let key = KeyPair::try_from(&read_pem(&folder.join("ca.key"))?.private_key()?)
             .map_err(|error| format!("{shown}/ca.key is not a key in PKCS #8: {error}"))?;
-        let certificate = read("ca.crt")?;
-        if !contains_public_key(&certificate, &key) {
+        let root = read_pem(&folder.join("ca.crt"))?.roots()?.swap_remove(0);
+        if !has_public_key(&root, key.public_key_raw()) {
             return Err(
                 format!("{shown}/ca.key does not match the first certificate in {shown}/ca.crt").into()
             );
         }
-        let issuer = Issuer::from_ca_cert_pem(&certificate, key)
+        let issuer = Issuer::from_ca_cert_der(&root, key)
             .map_err(|error| format!("invalid {shown}/ca.crt: {error}"))?;
 
         let domain =
@@ -207,9 +210,7 @@ impl Authority {
         let domain =
             parse_name(domain.trim()).map_err(|advice| format!("invalid {shown}/{DOMAIN_FILE}: {advice}"))?;
 
-        let shared_files =
-            SHARED_FILES.into_iter().map(|name| Ok((name, read(name)?))).collect::<Result<_, String>>()?;
-        Ok(Self { folder: folder.to_owned(), issuer, domain, shared_files })
+        Ok(Self { folder: folder.to_owned(), issuer, root: root.to_vec(), domain })
     }
 
     fn issue(
@@ -240,24 +241,32 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
 
-        let own_files = [
-            ("tls.key", key.serialize_pem()),
-            ("tls.crt", params.signed_by(&key, &self.issuer)?.pem()),
-            ("security.toml", security_file(&self.domain, is_member)),
+        let mut files = vec![
+            ("ca.crt", read_pem(&self.folder.join("ca.crt"))?.bytes().to_vec()),
+            ("tls.key", key.serialize_pem().into_bytes()),
+            ("tls.crt", params.signed_by(&key, &self.issuer)?.pem().into_bytes()),
+            ("security.toml", security_file(&self.domain, is_member).into_bytes()),
         ];
-        let shared_files = self.shared_files.iter().filter(|(name, _)| is_member || *name == "ca.crt");
-        create_folder(folder, shared_files.cloned().chain(own_files))?;
+        if is_member {
+            for name in MEMBER_FILES {
+                files.push((name, read_file(&self.folder.join(name).to_string_lossy())?.into_bytes()));
+            }
+        }
+
+        create_folder(folder, files)?;
         Ok(Issued { identity, security_file: folder.join("security.toml"), hosts })
     }
 }
 
-/// Returns whether the first certificate in a PEM text is that of `key`. rcgen would sign with any key.
-fn contains_public_key(pem: &str, key: &KeyPair) -> bool {
-    parse_x509_pem(pem.as_bytes()).is_ok_and(|(_, pem)| {
-        pem.parse_x509().is_ok_and(|certificate| {
-            *certificate.public_key().subject_public_key.data == *key.public_key_raw()
-        })
-    })
+/// Reads a file of certificates, keys or lists with the code of the processes.
+fn read_pem(path: &Path) -> Result<PemText, TlsError> {
+    Pem::from_file(path).read()
+}
+
+/// Returns whether a certificate in DER is that of `key`. rcgen would sign with any key.
+fn has_public_key(certificate: &[u8], key: &[u8]) -> bool {
+    parse_x509_certificate(certificate)
+        .is_ok_and(|(_, certificate)| *certificate.public_key().subject_public_key.data == *key)
 }
 
 fn certificate_params(name: &str, expires_at: SystemTime) -> CertificateParams {
@@ -285,7 +294,7 @@ fn random_hex() -> rpcnet::Result<String> {
 /// Writes files that only their owner can read into a new or empty folder.
 fn create_folder(
     folder: &Path,
-    files: impl IntoIterator<Item = (&'static str, String)>,
+    files: impl IntoIterator<Item = (&'static str, impl AsRef<[u8]>)>,
 ) -> Result<(), String> {
     let failed = |path: &Path, error: io::Error| format!("cannot create {}: {error}", path.display());
 
@@ -308,7 +317,7 @@ fn create_folder(
     for (name, content) in files {
         let path = folder.join(name);
         let file = options.write(true).create_new(true).open(&path);
-        file.and_then(|mut file| file.write_all(content.as_bytes())).map_err(|error| failed(&path, error))?;
+        file.and_then(|mut file| file.write_all(content.as_ref())).map_err(|error| failed(&path, error))?;
     }
     Ok(())
 }

@@ -1,0 +1,196 @@
+//! Finds and rewrites the files from which the processes of an authority read its revocation list.
+//!
+//! The list of a folder goes to a file of `revocation_lists` if its security file has that setting, because another program can own
+//! the roots. Otherwise it follows the roots.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use rcgen::CertificateRevocationList;
+use rpcnet_cluster::Security;
+
+use super::{Authority, has_public_key, read_pem, revoke::Revoked};
+
+pub(super) struct ListFiles<'a> {
+    authority: &'a Authority,
+    /// The files that get the new list.
+    targets: BTreeMap<PathBuf, Remainder>,
+    /// The entries of the authority's lists in all files.
+    pub(super) revoked: Revoked,
+    /// The notes about folders and lists that stay as they are.
+    pub(super) skipped: Vec<String>,
+    /// The errors of files that may need the list. They must not delay the revocation in the other folders.
+    pub(super) invalid: Vec<String>,
+}
+
+/// The content of a file without the lists of the authority.
+#[derive(Default)]
+struct Remainder {
+    bytes: Vec<u8>,
+    had_list: bool,
+    /// Whether the file was one list in DER, which other programs may expect again.
+    was_der: bool,
+}
+
+impl<'a> ListFiles<'a> {
+    pub(super) fn find(authority: &'a Authority) -> rpcnet::Result<Self> {
+        let folder = &authority.folder;
+        let entries: io::Result<Vec<_>> =
+            folder.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let mut paths = entries.map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
+        paths.sort();
+
+        let (targets, revoked) = Default::default();
+        let mut files = Self { authority, targets, revoked, skipped: Vec::new(), invalid: Vec::new() };
+
+        // `issue` copies this file, so it has the list in each layout.
+        let own_roots = folder.join("ca.crt");
+        let remainder = files.take_lists(&own_roots)?;
+        files.targets.insert(own_roots, remainder);
+
+        for folder in paths.iter().filter(|path| path.is_dir()).chain([folder]) {
+            if let Err(error) = files.add_folder(folder) {
+                files.invalid.push(error.to_string());
+            }
+        }
+
+        files.skipped.sort();
+        files.skipped.dedup();
+        Ok(files)
+    }
+
+    fn add_folder(&mut self, folder: &Path) -> rpcnet::Result<()> {
+        let (security_file, default_roots) = (folder.join("security.toml"), folder.join("ca.crt"));
+        let (mut roots, mut lists) = (default_roots.clone(), Vec::new());
+        if may_exist(&security_file) {
+            match Security::trust_paths(&security_file) {
+                Ok(paths) => (roots, lists) = paths,
+                Err(error) => self.invalid.push(error.to_string()),
+            }
+        }
+
+        // The security file can name the roots by their path in a container. With cert-manager, only the container has them.
+        let mut all_roots = BTreeSet::from([roots, default_roots]);
+        all_roots.retain(|path| may_exist(path));
+        if all_roots.is_empty() && lists.is_empty() {
+            self.skipped.push(format!("skipped {}, which has no roots and names no lists", folder.display()));
+        }
+
+        let mut trusts_authority = all_roots.is_empty();
+        for path in all_roots {
+            let key = self.authority.issuer.key().public_key_raw();
+            if !read_pem(&path)?.roots()?.iter().any(|root| has_public_key(root, key)) {
+                self.skipped.push(format!("skipped {}, which does not have this authority", path.display()));
+                continue;
+            }
+
+            trusts_authority = true;
+            let remainder = self.take_lists(&path)?;
+            if lists.is_empty() {
+                self.targets.insert(path, remainder);
+            }
+        }
+
+        if trusts_authority { self.add_one_of(lists) } else { Ok(()) }
+    }
+
+    /// Selects the first file that has a list of the authority, or else the first one.
+    fn add_one_of(&mut self, lists: Vec<PathBuf>) -> rpcnet::Result<()> {
+        let mut candidates = Vec::new();
+        for path in lists {
+            let remainder = if may_exist(&path) { self.take_lists(&path)? } else { Remainder::default() };
+            candidates.push((path, remainder));
+        }
+
+        self.targets.extend(candidates.into_iter().min_by_key(|(_, remainder)| !remainder.had_list));
+        Ok(())
+    }
+
+    /// Adds the entries of the authority's lists in a file to `revoked`.
+    fn take_lists(&mut self, path: &Path) -> rpcnet::Result<Remainder> {
+        let text = read_pem(path)?;
+        let (bytes, root) = (text.bytes(), self.authority.root.as_slice().into());
+        let (mut remainder, mut copied, mut binary_len) = (Remainder::default(), 0, 0);
+
+        for section in text.list_sections() {
+            match section.list {
+                Ok(list) if list.is_from(&root) => {
+                    self.revoked.extend(list.revoked);
+                    remainder.bytes.extend(&bytes[copied..section.range.start]);
+                    remainder.had_list = true;
+                    remainder.was_der = section.is_der && section.range.len() == bytes.len();
+                    copied = section.range.end;
+                    continue;
+                }
+                Ok(_) => {}
+                Err(cause) => self.skipped.push(format!(
+                    "skipped an unreadable list in {}, so the new one may lack its entries: {cause}",
+                    path.display()
+                )),
+            }
+            if section.is_der {
+                binary_len = remainder.bytes.len() + section.range.end - copied;
+            }
+        }
+        remainder.bytes.extend(&bytes[copied..]);
+
+        // The last byte of DER can look like white space.
+        let text_len = remainder.bytes.trim_ascii_end().len();
+        remainder.bytes.truncate(text_len.max(binary_len));
+        Ok(remainder)
+    }
+
+    /// Returns the paths of the changed files.
+    pub(super) fn write(&mut self, list: &CertificateRevocationList) -> rpcnet::Result<Vec<PathBuf>> {
+        let (pem, mut changed) = (list.pem()?, Vec::new());
+
+        for (path, remainder) in &self.targets {
+            let content = match remainder {
+                Remainder { was_der: true, .. } => list.der().to_vec(),
+                Remainder { bytes, .. } if bytes.is_empty() => pem.clone().into_bytes(),
+                Remainder { bytes, .. } => [bytes.as_slice(), b"\n", pem.as_bytes()].concat(),
+            };
+
+            match replace_file(path, &content) {
+                Ok(()) => changed.push(path.clone()),
+                Err(error) => self.invalid.push(format!("cannot write {}: {error}", path.display())),
+            }
+        }
+        Ok(changed)
+    }
+}
+
+/// A file in an unreadable folder must cause an error, because its process would keep accepting the certificate.
+fn may_exist(path: &Path) -> bool {
+    path.try_exists().unwrap_or(true)
+}
+
+/// Replaces a file in one step, because a process can read it at any time. Keeps its owner, its permissions and the links to it.
+fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    if !may_exist(path) {
+        File::create(path)?;
+    }
+
+    let path = path.canonicalize()?;
+    let (metadata, temporary) =
+        (path.metadata()?, path.with_added_extension(uuid::Uuid::new_v4().to_string()));
+
+    let replace = || {
+        let mut file = File::create_new(&temporary)?;
+        file.set_permissions(metadata.permissions())?;
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::{MetadataExt, fchown};
+            fchown(&file, Some(metadata.uid()), Some(metadata.gid()))?;
+        }
+
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&temporary, &path)
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
