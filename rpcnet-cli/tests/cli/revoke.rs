@@ -114,6 +114,34 @@ async fn writes_to_the_files_that_a_security_file_names() {
 }
 
 #[tokio::test]
+async fn updates_the_file_that_has_its_list_and_keeps_der() {
+    let (cluster, other) = (TestCluster::new(), TestCluster::new());
+    let folder = cluster.secrets.path();
+    let [own, foreign] = [&cluster, &other].map(|cluster| {
+        secrets(cluster.secrets.path(), &["revoke", "caller", "."]).expect(0, &[]);
+        let text = fs::read(cluster.secrets.path().join("ca.crt")).unwrap();
+        x509_parser::pem::Pem::iter_from_buffer(&text).last().unwrap().unwrap().contents
+    });
+    let lists = "revocation_lists = ['foreign.der', 'own.der']\nservers";
+    edit(cluster.security_file("worker"), |text| text.replace("servers", lists));
+    fs::write(folder.join("worker/foreign.der"), &foreign).unwrap();
+    fs::write(folder.join("worker/own.der"), &own).unwrap();
+    let mixed = [fs::read(folder.join("client/ca.crt")).unwrap(), foreign.clone()].concat();
+    fs::write(folder.join("client/ca.crt"), mixed).unwrap();
+
+    secrets(folder, &["revoke", "client", "."]).expect(0, &["worker/own.der"]);
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, true]);
+
+    let read = |name| fs::read(folder.join(name)).unwrap();
+    assert_eq!(
+        x509_parser::parse_x509_crl(&read("worker/own.der")).unwrap().1.iter_revoked_certificates().count(),
+        2
+    );
+    assert_eq!(read("worker/foreign.der"), foreign);
+    assert!(read("client/ca.crt").windows(foreign.len()).any(|part| part == foreign));
+}
+
+#[tokio::test]
 async fn names_each_file_that_it_skips_and_fails_for_an_invalid_one() {
     let (cluster, other) = (TestCluster::new(), TestCluster::new());
     let folder = cluster.secrets.path();
