@@ -413,7 +413,7 @@ impl CallTree {
 
     /// Returns the first cause that the calls have shown. An ejection or the state of a worker can be unrelated to them.
     pub fn first_measured_cause(&self) -> Option<&Cause> {
-        let states = ["ejected", "full_limit", "quorum_lost", "surplus_nodes"];
+        let states = ["ejected", "full_limit", "quorum_lost", "surplus_nodes", "tls_files"];
         self.causes.iter().find(|cause| !states.contains(&cause.problem.kind))
     }
 }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::{
     CallTree, Cause, ServerStatus,
-    diagnosis::states::{full_limit, quorum_problem},
+    diagnosis::states::{full_limit, node_problems},
     graph::CallGraph,
     is_in,
 };
@@ -101,7 +101,7 @@ impl Survey {
         let mut causes = BTreeMap::<String, Cause>::new();
 
         for (worker, method, status) in self.serving(is_selected) {
-            if let Some(problem) = quorum_problem(status) {
+            for problem in node_problems(status) {
                 let text = problem.text.clone();
                 let new = Cause { method: method.clone(), workers: Vec::new(), problem };
                 causes.entry(text).or_insert(new).workers.push(worker.clone());

@@ -12,7 +12,7 @@ use rpcnet::{
 use super::{
     CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names,
     requests::{open_requests, unfinished_requests},
-    states::{certificate_problem, full_limit, quorum_problem},
+    states::{certificate_problem, full_limit, node_problems},
 };
 use crate::status::FullStore;
 
@@ -60,13 +60,11 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         }
         problems.extend(access_problems(server, evidence));
         problems.extend(server.full_limits.iter().map(full_limit));
-        problems.extend(quorum_problem(server));
+        problems.extend(node_problems(server));
         problems.extend(store_problem(server));
         problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
         problems.extend(server.open_requests.iter().filter_map(open_requests));
         problems.extend(certificate_problem(server));
-        problems
-            .extend(server.tls_problems.iter().map(|(text, fix)| Problem::warning("tls_files", text, fix)));
     }
     problems
 }

@@ -57,10 +57,13 @@ impl SurplusNodes {
     }
 }
 
-pub(in crate::status) fn quorum_problem(server: &ServerStatus) -> Option<Problem> {
-    let lost = server.lost_quorum.map(LostQuorum::problem);
-    lost.or_else(|| server.stalled_quorum.map(StalledQuorum::problem))
-        .or_else(|| server.surplus_nodes.map(SurplusNodes::problem))
+/// Returns the problems of the quorum and of the TLS files, which can exist while all calls succeed.
+pub(in crate::status) fn node_problems(server: &ServerStatus) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(server.lost_quorum.map(LostQuorum::problem));
+    problems.extend(server.stalled_quorum.map(StalledQuorum::problem));
+    problems.extend(server.surplus_nodes.map(SurplusNodes::problem));
+    problems.extend(server.tls_problems.iter().map(|(text, fix)| Problem::warning("tls_files", text, fix)));
+    problems
 }
 
 pub(in crate::status) fn full_limit(FullLimit { setting, used, max, holder, .. }: &FullLimit) -> Problem {
