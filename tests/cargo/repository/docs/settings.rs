@@ -221,7 +221,7 @@ fn the_book_and_the_api_documentation_list_all_variables_of_an_app() {
         code.split('"').filter(|text| text.strip_prefix("RPCNET_").is_some_and(|name| !name.is_empty()));
     let expected: BTreeSet<_> = names.collect();
 
-    for text in [page("service/app.md"), read_file("rpcnet-app/src/builder.rs")] {
+    for text in [page("service/app.md"), read_file("rpcnet-app/src/builder/mod.rs")] {
         let rows = text.lines().filter_map(|line| line.trim_start_matches([' ', '/']).strip_prefix("| `"));
         let listed = rows.filter_map(|row| row.split('`').next()).filter(|name| name.starts_with("RPCNET_"));
         assert_eq!(listed.collect::<BTreeSet<_>>(), expected);

@@ -1,4 +1,7 @@
-//! The settings of an app, and the start of its parts.
+//! The settings of an app. `member` starts a worker or another member with them, and `connect` a caller.
+
+mod connect;
+mod member;
 
 use std::{
     ffi::OsString,
@@ -8,17 +11,15 @@ use std::{
 
 use futures_core::Stream;
 use rpcnet::{
-    Address, Server, ServerBuilder,
+    ServerBuilder,
     layer::{BearerLayer, TokenError},
-    schema::Schema,
-    transport::{BoxFuture, Transport},
     workspace::{open_files, text::trim},
 };
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId, QuorumRule,
-    RemoteRegistryBuilder, ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
+    ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
 };
-use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
+use rpcnet_http::{HttpError, HttpServerBuilder};
 
 use crate::{
     app::App,
@@ -27,15 +28,9 @@ use crate::{
     environment::Environment,
     error::StartError,
     exclusive::Exclusive,
-    process, readiness,
-    run::Parts,
-    signals::Signals,
-    store::{self, TypedStore},
-    worker::{Clients, Worker, is_loopback},
+    process,
+    store::TypedStore,
 };
-
-/// The identity of HTTP clients with the token in `RPCNET_MONITORING_TOKEN`.
-const MONITORING: &str = "monitoring";
 
 /// Changes the settings of one of the underlying builders.
 type Configure<B, R = B> = Exclusive<Box<dyn FnOnce(B) -> R + Send>>;
@@ -291,258 +286,10 @@ impl AppBuilder {
         self.security.as_ref()
     }
 
-    /// Starts a worker: opens the store and the ports, and joins the cluster. The app can call other workers at once. It gets no
-    /// calls, and `/readyz` fails, until [`App::run`].
-    ///
-    /// If the program has no `tracing` subscriber, this installs one that prints to the standard error. `RUST_LOG` sets its
-    /// filter; the default is `info`. With the feature `otel`, it also exports traces as the `OTEL_*` variables of the process set.
-    /// Install your own subscriber before this call.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a port or the store cannot be opened, or if clients would reject the certificate.
-    pub async fn bind(self) -> Result<App, StartError> {
-        // Boxed, so that the crates that await this future do not compile it again.
-        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<App, StartError>> {
-            Box::pin(builder.start_worker())
-        }
-        boxed(self).await
-    }
-
-    async fn start_worker(mut self) -> Result<App, StartError> {
-        if self.has_quorum_gate && self.source.is_some() {
-            return Err(StartError::QuorumWithoutGossip);
-        }
-        self.prepare_process();
-        let http = self.bind_http().await?;
-        let server = self.server_builder().await?;
-        let requires_certificates = server.requires_credentials();
-        let store = server.configured_store();
-        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?;
-
-        // Such a worker stays silent, so that repeats wait a few seconds for its records instead of running again elsewhere.
-        let has_records = store.as_deref().is_some_and(store::has_own_records);
-        if !has_records {
-            server = server.reply_starting();
-        }
-
-        // Before the join, so that a worker that fails at each start does not disturb the cluster.
-        if let Some(security) = &self.security {
-            check_certificate(security, server.local_addr(), &self.environment, self.source.is_none())
-                .await?;
-        }
-
-        let node = self.node_builder().starting(has_records).advertise(server.local_addr());
-        let shares_records = store.as_ref().is_some_and(|store| store.renew_interval().is_some());
-        if let Some(store) = store {
-            let cluster = node.configured_cluster_name().to_owned();
-            store::warn_if_shared(&*store, &cluster).await;
-        }
-        let node = node.http(&http).join().await?;
-        if self.has_quorum_gate {
-            node.gate_durable_requests();
-        }
-        if let Some(security) = self.security.as_ref().filter(|_| node.has_gossip()) {
-            discovery::accept_lookups(&server, &node, security);
-        }
-
-        let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);
-        let clients = if requires_certificates || server.identity().is_some() {
-            Clients::WithCertificates
-        } else if http.has_identities_besides(MONITORING) {
-            Clients::IdentifiedByHttp
-        } else if is_local && !self.environment.allow_plaintext {
-            Clients::AnonymousOnThisHost
-        } else {
-            Clients::Anonymous
-        };
-
-        let limit_overrides = self.environment.method_limits.clone();
-        let worker = Worker::new(server, &node, clients, shares_records, limit_overrides);
-        let has_fixed_id = self.environment.node_id.is_some();
-        let certificate = self.security.as_ref().map(Security::tls);
-
-        let mut app = self.into_app(Some(worker), node.clone(), http)?;
-        app.ready_unless_revoked(certificate);
-        if has_fixed_id {
-            app = app.ready_when("RPCNET_NODE_ID", move || readiness::check_node_id(node.clone()));
-        }
-        Ok(app)
-    }
-
-    /// Returns a client for the workers of a cluster, without joining it. It opens no port, and needs no gossip key.
-    ///
-    /// `RPCNET_RPC_SEEDS`, or else `RPCNET_SEEDS`, is the **RPC address** of a worker, or several. The client gets the list of workers and its changes from there,
-    /// and from another worker if that one ends. It reads them with the method `rpcnet/feed`, to which [access rules](App::allow)
-    /// apply. With `RPCNET_WORKERS` or [`workers`](Self::workers), it uses that list instead, and returns at once.
-    ///
-    /// ```no_run
-    /// # async fn example() -> Result<(), rpcnet_app::StartError> {
-    /// let client = rpcnet_app::App::from_env()?.connect().await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
-    /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
-    pub async fn connect(self) -> Result<ResilientClient, StartError> {
-        // Boxed, so that the crates that await this future do not compile it again.
-        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<ResilientClient, StartError>> {
-            Box::pin(builder.find_workers())
-        }
-        boxed(self).await
-    }
-
-    async fn find_workers(self) -> Result<ResilientClient, StartError> {
-        if self.source.is_some() {
-            return self.connect_lazy();
-        }
-
-        let token = self.token.clone();
-        let registry = self.start_caller().remote_registry()?.connect().await;
-
-        registry.map(|registry| new_client(registry, token)).map_err(StartError::Connect)
-    }
-
-    /// Like [`connect`](Self::connect), but returns at once, for a program that can start before its workers. The client looks for them
-    /// in the background. Until it has found one, calls wait for their [`ready_timeout`](ResilientClient::ready_timeout) and then fail,
-    /// **also if an address is wrong**. [`WorkerRegistry::wait_until_fresh`] waits for the first list.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if there is no seed.
-    ///
-    /// # Panics
-    ///
-    /// Panics outside of a tokio runtime.
-    pub fn connect_lazy(self) -> Result<ResilientClient, StartError> {
-        let token = self.token.clone();
-        let mut caller = self.start_caller();
-
-        let registry = match caller.source.take() {
-            Some(source) => {
-                source.into_inner()(caller.node_builder().configured_transport(), caller.balancer)
-            }
-            None => caller.remote_registry()?.build(),
-        };
-        Ok(new_client(registry, token))
-    }
-
-    fn start_caller(self) -> Self {
-        self.prepare_process();
-        self.environment.warn_about_unused_limits();
-        self
-    }
-
-    fn remote_registry(mut self) -> Result<RemoteRegistryBuilder, StartError> {
-        let node = self.node_builder();
-
-        let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
-        let seeds = seeds.cluster_name(node.configured_cluster_name()).with_token(self.token);
-        Ok(seeds.transport(node.configured_transport()).balancing(self.balancer))
-    }
-
-    /// Starts a member of the cluster that serves no calls: like [`bind`](Self::bind), but without an RPC server and a store. **It
-    /// counts for the quorum**, so prefer [`connect`](Self::connect) unless you need the node or the HTTP port.
-    ///
-    /// The node runs until [`App::run`] ends or it [leaves](ClusterMembership::leave), even if you keep only a client.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a port cannot be opened.
-    pub async fn join(self) -> Result<App, StartError> {
-        // Boxed, so that the crates that await this future do not compile it again.
-        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<App, StartError>> {
-            Box::pin(builder.start_member())
-        }
-        boxed(self).await
-    }
-
-    async fn start_member(mut self) -> Result<App, StartError> {
-        self.prepare_process();
-        self.environment.warn_about_unused_limits();
-        let http = self.bind_http().await?;
-        let node = self.node_builder().http(&http).join().await?;
-
-        self.into_app(None, node, http)
-    }
-
     fn prepare_process(&self) {
         process::install_default_subscriber();
         open_files::raise_limit();
         self.environment.warn_about_mistakes();
-    }
-
-    async fn bind_http(&mut self) -> Result<HttpServer, StartError> {
-        // A forwarded call has the permissions of this node, and would bypass the access rules of other workers.
-        let mut http = HttpServer::builder().forwarded_services(Schema::default());
-
-        if let Some(security) = &self.security {
-            http = http.tls(security.tls()).read_only_token(MONITORING);
-        } else if self.environment.allow_plaintext {
-            http = http.allow_plaintext();
-        }
-
-        if let Some(token) = &self.environment.monitoring_token {
-            http.set_monitoring_token(MONITORING);
-            http = http.bearer_tokens([(MONITORING, token.as_str())]).map_err(|error| {
-                StartError::Variable { name: "RPCNET_MONITORING_TOKEN", problem: error.to_string() }
-            })?;
-        }
-
-        let http =
-            self.http_settings.drain(..).try_fold(http, |http, configure| configure.into_inner()(http))?;
-        // Accepting it as well would give access to a token that the program has turned off.
-        if self.environment.monitoring_token.as_ref().is_some_and(|token| !http.accepts_token(token)) {
-            tracing::warn!(
-                "`bearer_tokens` has replaced RPCNET_MONITORING_TOKEN; add the token there, or remove the variable"
-            );
-        }
-
-        if self.is_simulated {
-            return Ok(http.build().await?);
-        }
-        Ok(http.bind(&self.environment.http_address).await?)
-    }
-
-    async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
-        let mut server =
-            Server::builder().serve_schema().replay_until_expiry(self.environment.replay_until_expiry);
-        if !self.is_simulated {
-            server.fit_open_files();
-        }
-
-        #[cfg(feature = "otel")]
-        if crate::traces::is_started() {
-            server = server.layer(rpcnet::layer::TraceLayer::new());
-        }
-
-        if let Some(security) = &self.security {
-            server = server.transport(security.tls());
-        } else if self.environment.allow_plaintext {
-            server = server.allow_plaintext();
-        }
-
-        if let Some(url) = &self.environment.store_url {
-            (server, self.store) = store::add_store(server, url).await?;
-        }
-
-        let from_variable = server.configured_store();
-        let mut server =
-            self.server_settings.drain(..).fold(server, |server, configure| configure.into_inner()(server));
-        if self.environment.store_url.is_some() && store::is_replaced(from_variable, &server) {
-            self.store = TypedStore::default();
-            tracing::warn!(
-                "`with_server` has replaced the store of RPCNET_STORE, so the settings in its URL have no effect; remove one of the \
-                 two stores"
-            );
-        }
-
-        if self.has_quorum_gate {
-            server = server.layer(ClusterMembership::quorum_gate_of(Arc::clone(&self.node)));
-        }
-        Ok(server)
     }
 
     fn node_builder(&mut self) -> ClusterMembershipBuilder {
@@ -582,36 +329,6 @@ impl AppBuilder {
         environment.warn_if_size_is_replaced(node.configured_quorum());
         if self.source.is_some() { node.without_gossip() } else { node }
     }
-
-    fn into_app(
-        self,
-        worker: Option<Worker>,
-        node: ClusterMembership,
-        http: HttpServer,
-    ) -> Result<App, StartError> {
-        self.environment.warn_about_unused_seeds();
-        let registry = match self.source {
-            Some(source) => source.into_inner()(node.call_transport(), self.balancer),
-            None => WorkerRegistry::new(&node, self.balancer),
-        };
-        let client = new_client(registry, self.token);
-        http.set_client(&client);
-
-        self.node.get_or_init(|| node.clone());
-        self.client.get_or_init(|| client.clone());
-
-        let signals = self.handles_signals.then(|| Signals::install(&node).map(Signals::detach));
-        let signals = signals.transpose().map_err(StartError::Signal)?;
-
-        let drain_timeout = self.environment.drain_timeout;
-        Ok(App::new(
-            worker,
-            Parts { node, http, client, drain_timeout },
-            self.components,
-            self.store,
-            signals,
-        ))
-    }
 }
 
 impl fmt::Debug for AppBuilder {
@@ -624,29 +341,4 @@ fn new_client(registry: WorkerRegistry, token: Option<BearerLayer>) -> Resilient
     let mut client = ResilientClient::new(registry);
     client.set_token(token);
     client
-}
-
-/// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.
-async fn check_certificate(
-    security: &Security,
-    bound: Address,
-    environment: &Environment,
-    has_gossip: bool,
-) -> Result<(), StartError> {
-    let Some(mut addr) = bound.socket_addr() else { return Ok(()) };
-
-    // A node replaces a wildcard by its own IP address. A list can have any address of the host, so the wildcard then stays.
-    if addr.ip().is_unspecified() {
-        let gossip_ip = async {
-            let addrs = Address::from(&environment.gossip_address).resolve().await.ok()?;
-            Some(addrs.first()?.ip())
-        };
-        let ip = match environment.reachable_at {
-            None if has_gossip => gossip_ip.await,
-            ip => ip,
-        };
-        addr.set_ip(ip.unwrap_or(addr.ip()));
-    }
-
-    security.tls().check_own_certificate(&addr.into()).map_err(|cause| StartError::Certificate { cause })
 }

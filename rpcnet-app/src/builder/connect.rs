@@ -1,0 +1,82 @@
+//! The start of a caller, which finds the workers without joining their cluster.
+
+use rpcnet::transport::BoxFuture;
+use rpcnet_cluster::{RemoteRegistryBuilder, ResilientClient, WorkerRegistry};
+
+use super::{AppBuilder, new_client};
+use crate::error::StartError;
+
+impl AppBuilder {
+    /// Returns a client for the workers of a cluster, without joining it. It opens no port, and needs no gossip key.
+    ///
+    /// `RPCNET_RPC_SEEDS`, or else `RPCNET_SEEDS`, is the **RPC address** of a worker, or several. The client gets the list of workers and its changes from there,
+    /// and from another worker if that one ends. It reads them with the method `rpcnet/feed`, to which [access rules](crate::App::allow)
+    /// apply. With `RPCNET_WORKERS` or [`workers`](Self::workers), it uses that list instead, and returns at once.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), rpcnet_app::StartError> {
+    /// let client = rpcnet_app::App::from_env()?.connect().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
+    /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
+    pub async fn connect(self) -> Result<ResilientClient, StartError> {
+        // Boxed, so that the crates that await this future do not compile it again.
+        fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<ResilientClient, StartError>> {
+            Box::pin(builder.find_workers())
+        }
+        boxed(self).await
+    }
+
+    async fn find_workers(self) -> Result<ResilientClient, StartError> {
+        if self.source.is_some() {
+            return self.connect_lazy();
+        }
+
+        let token = self.token.clone();
+        let registry = self.start_caller().remote_registry()?.connect().await;
+
+        registry.map(|registry| new_client(registry, token)).map_err(StartError::Connect)
+    }
+
+    /// Like [`connect`](Self::connect), but returns at once, for a program that can start before its workers. The client looks for them
+    /// in the background. Until it has found one, calls wait for their [`ready_timeout`](ResilientClient::ready_timeout) and then fail,
+    /// **also if an address is wrong**. [`WorkerRegistry::wait_until_fresh`] waits for the first list.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is no seed.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside of a tokio runtime.
+    pub fn connect_lazy(self) -> Result<ResilientClient, StartError> {
+        let token = self.token.clone();
+        let mut caller = self.start_caller();
+
+        let registry = match caller.source.take() {
+            Some(source) => {
+                source.into_inner()(caller.node_builder().configured_transport(), caller.balancer)
+            }
+            None => caller.remote_registry()?.build(),
+        };
+        Ok(new_client(registry, token))
+    }
+
+    fn start_caller(self) -> Self {
+        self.prepare_process();
+        self.environment.warn_about_unused_limits();
+        self
+    }
+
+    fn remote_registry(mut self) -> Result<RemoteRegistryBuilder, StartError> {
+        let node = self.node_builder();
+
+        let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
+        let seeds = seeds.cluster_name(node.configured_cluster_name()).with_token(self.token);
+        Ok(seeds.transport(node.configured_transport()).balancing(self.balancer))
+    }
+}
