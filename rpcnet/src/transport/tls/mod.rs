@@ -1,5 +1,8 @@
 //! TLS 1.3 with certificates that identify clients and servers.
 
+// `list_file` finds the revocation lists of a file, `lists` decides which of them apply, and `trust` checks chains. `problem` has their
+// faults for the log and for `rpcnet why`, and `distrust` ends the connections that are no longer accepted.
+
 mod builder;
 pub(in crate::transport) mod certificate;
 #[cfg(feature = "development")]

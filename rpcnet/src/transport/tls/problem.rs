@@ -102,7 +102,7 @@ impl TlsProblem {
                 );
             }
             Subject::UnreadableFile { file, cause } => {
-                tracing::error!(file, cause, fix, "this process {text}")
+                tracing::error!(file, cause, fix, "this process {text}");
             }
             Subject::File { file } => tracing::warn!(file, fix, "this process {text}"),
             Subject::Reload => {}

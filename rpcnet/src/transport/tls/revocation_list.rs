@@ -126,11 +126,9 @@ impl RevocationList {
 
         // Two programs that sign for one authority have unrelated numbers, so the time must agree.
         let by_number = self.number.as_ref().zip(earlier.number.as_ref()).map(|(own, other)| own.cmp(other));
-        let orders = [self.issued_at.cmp(&earlier.issued_at)].into_iter().chain(by_number);
+        let mut orders = [self.issued_at.cmp(&earlier.issued_at)].into_iter().chain(by_number);
 
-        has_same_scope
-            && orders.clone().all(|order| order.is_ge())
-            && orders.clone().any(|order| order.is_gt())
+        has_same_scope && orders.clone().all(|order| order.is_ge()) && orders.any(|order| order.is_gt())
     }
 }
 
