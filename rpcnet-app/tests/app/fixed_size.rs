@@ -102,9 +102,9 @@ async fn writes_resume_after_two_of_three_workers_return_with_their_ids_at_new_a
 
         let lost = workers.split_off(1);
         if is_first_silent {
-            lose_host(&lost[0])
+            lose_host(&lost[0]);
         } else {
-            lost[0].kill()
+            lost[0].kill();
         }
         sleep(if fail_together { Duration::ZERO } else { 3 * SECOND }).await;
         lose_host(&lost[1]);
@@ -153,7 +153,10 @@ async fn a_survivor_reconciles_with_one_replacement_and_writes_again() {
         let cluster = TestCluster::new(downtime.into());
         let merged_with = Arc::new(Mutex::new(Vec::new()));
         let record = Arc::clone(&merged_with);
-        let hook = move |_, back| std::future::ready(record.lock().unwrap().extend(back));
+        let hook = move |_, back| {
+            record.lock().unwrap().extend(back);
+            std::future::ready(())
+        };
 
         let survivor = cluster.app("a").var("RPCNET_CLUSTER_SIZE", 3);
         let survivor = survivor.start(|settings| serve(settings.reconcile(hook))).await.unwrap();
