@@ -27,7 +27,7 @@ impl Orders for OrdersService {
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
     let app = App::from_env()?.bind().await?;
-    let orders = OrdersClient::new(app.client());
+    let orders = OrdersClient::new(app.channel());
     let traffic = async move {
         loop {
             let _ = orders.get(17).await;

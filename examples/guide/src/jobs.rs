@@ -1,11 +1,6 @@
 //! The example code of the chapter on background work.
 
-use std::{
-    future, io,
-    path::PathBuf,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use axum::{Router, routing::post};
 use rpcnet_app::prelude::*;
@@ -92,19 +87,6 @@ async fn main() -> rpcnet::Result<()> {
     run(Database::default()).await
 }
 
-// ANCHOR: slow
-fn with_catalog(app: App, catalog: Arc<OnceLock<String>>, path: PathBuf) -> App {
-    let loaded = Arc::clone(&catalog);
-
-    app.job(|_stop| async move {
-        let text = tokio::fs::read_to_string(path).await?;
-        catalog.get_or_init(|| text);
-        Ok(())
-    })
-    .ready_when("catalog", move || future::ready(loaded.get().map(drop).ok_or("still loading")))
-}
-// ANCHOR_END: slow
-
 pub(crate) fn discard_logs() {
     let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
 }
@@ -144,19 +126,5 @@ async fn the_cleanup_runs_until_the_shutdown() -> rpcnet::Result<()> {
     };
     let app = with_cleanup(settings().join().await?, database.clone());
     tokio::time::timeout(Duration::from_secs(60), app.run_until(cleaned)).await??;
-    Ok(())
-}
-
-#[tokio::test]
-async fn the_app_starts_when_the_catalog_is_loaded() -> rpcnet::Result<()> {
-    let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(&file, "lamp")?;
-
-    let catalog = Arc::new(OnceLock::new());
-    let app = with_catalog(settings().join().await?, Arc::clone(&catalog), file.path().to_owned());
-
-    let (sender, at_start) = tokio::sync::oneshot::channel();
-    let app = app.task(async move { drop(sender.send(catalog.get().cloned())) });
-    app.run_until(async { assert_eq!(at_start.await, Ok(Some("lamp".to_owned()))) }).await?;
     Ok(())
 }

@@ -20,7 +20,7 @@ impl Greeter for GreeterService {
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
     let app = App::from_env()?.bind().await?; // a worker, on free local ports
-    let greeter = GreeterClient::new(app.client()); // calls any worker of the cluster
+    let greeter = GreeterClient::new(app.channel()); // calls any worker of the cluster
     tokio::spawn(app.service(GreeterServer::new(GreeterService)).run());
 
     println!("{}", greeter.hello("world".to_owned()).await?);

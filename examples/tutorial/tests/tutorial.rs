@@ -60,7 +60,7 @@ struct Worker {
     /// The log line with its addresses.
     ready_line: String,
     /// Stays open, so that the worker can write further lines.
-    _log: Lines<BufReader<ChildStderr>>,
+    log: Lines<BufReader<ChildStderr>>,
 }
 
 impl Worker {
@@ -71,7 +71,7 @@ impl Worker {
 
         let mut log = BufReader::new(program.child.stderr.take().expect("stderr is piped")).lines();
         let ready_line = log.by_ref().map_while(Result::ok).find(|line| line.contains("worker is ready"));
-        Self { program, ready_line: ready_line.expect("the worker starts"), _log: log }
+        Self { program, ready_line: ready_line.expect("the worker starts"), log }
     }
 
     /// Returns the address of the port `rpc` or `gossip`.
@@ -117,7 +117,7 @@ fn the_first_programs_print_what_the_book_shows() {
 
 #[test]
 fn calls_go_on_when_a_worker_is_killed() {
-    let ann = Worker::start("ann", "");
+    let mut ann = Worker::start("ann", "");
     let mut bob = Worker::start("bob", &ann.address("gossip"));
     let _cyd = Worker::start("cyd", &ann.address("gossip"));
 
@@ -129,6 +129,9 @@ fn calls_go_on_when_a_worker_is_killed() {
     bob.program.kill();
     let answered = calls.wait_for_line(|line| has(line, "ann") && !has(line, "bob") && has(line, "cyd"));
     assert!(answered.ends_with("failed 0"), "{answered}");
+
+    let failure = ann.log.by_ref().map_while(Result::ok).find(|line| line.contains("node failed"));
+    assert!(failure.is_some_and(|line| has(&line, "bob")));
 }
 
 fn read_file(path: impl AsRef<Path>) -> String {

@@ -79,8 +79,8 @@ impl App {
     ///
     /// | variable | default | sets |
     /// |---|---|---|
-    /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946`. For [`connect`](AppBuilder::connect), their RPC addresses |
-    /// | `RPCNET_RPC_SEEDS` | `RPCNET_SEEDS` | the RPC addresses for `connect`, so that workers and callers can share their variables |
+    /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946` |
+    /// | `RPCNET_RPC_SEEDS` | `RPCNET_SEEDS` | the RPC addresses of workers, for [`connect`](AppBuilder::connect) |
     /// | `RPCNET_WORKERS` | none | DNS names or addresses of all workers, such as `workers.example:7001`. The app then has [no gossip](AppBuilder::workers) |
     /// | `RPCNET_SECURITY` | none | the [file](Security) with certificates and gossip keys, for RPC, gossip and HTTP |
     /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL with its settings. It needs a [feature](crate#features) |

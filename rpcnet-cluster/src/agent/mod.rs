@@ -15,7 +15,7 @@
 //! | the task | `driver`, `clock`, `view_publisher`, `reconciler`, `presence`, `durable_host` |
 //! | the network | `datagram_port`, `gossip_transport`, `streams`, `socket`, `udp`, `icmp_errors` |
 //! | encryption | `seal` encrypts gossip for `gossip_encryption`. `keyring` has the keys, and `key_file` reloads them |
-//! | reports | `counters`, `event_log`, `rejection_log`, `status_service`, `relay` |
+//! | reports | `counters`, `event_log`, `quorum_problems`, `rejection_log`, `status_service`, `relay` |
 
 mod bound_sockets;
 mod builder;

@@ -33,8 +33,8 @@
 //!     a lower priority or of a busier caller.
 //! 11. If a caller queues more calls than can finish, each starts at its last moment, and half of them time out while they run. So once it
 //!     has lost a call, and until its calls fit the throughput of an automatic limit again:
-//!     - Its calls are refused unless they have a *margin* of up to one call duration left. If it waits alone and even its newest call lacks
-//!       that margin, that call still starts, because no other could use the place.
+//!     - Its calls start only if they have time for their usual duration plus a *margin* of up to one further duration. If no other caller
+//!       waits and even its newest call lacks that margin, that call starts if it can still finish, because no other could use the place.
 //!     - Its newest call starts first if it has twice as many calls as fit that throughput, and further ones still arrive.
 //! 12. Under the limit of handlers that do not compute, the rejection of an expired call waits until just before its deadline, as do early
 //!     rejections until some calls have returned.
