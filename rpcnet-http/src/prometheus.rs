@@ -14,7 +14,7 @@ use std::{
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
     Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
-    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
+    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages, stream_ends},
     transport::tls::{Expiry, certificates_in_use},
     workspace::{OpenSummary, text::Printable},
 };
@@ -65,6 +65,7 @@ pub(crate) async fn render(process: &Process) -> String {
         "durations of calls at the client, with their retries",
         Side::Client,
     );
+    out.stream_ends();
     out.fallback_messages();
     out.certificates();
     if let Some(server) = process.server.get() {
@@ -150,6 +151,14 @@ impl Exposition {
             "the time since the first step of the oldest open request",
             |summary| summary.oldest_age.as_secs(),
         );
+    }
+
+    fn stream_ends(&mut self) {
+        let name = "rpc_server_stream_ends_total";
+        self.describe(name, "counter", "response streams that were complete, or have reached their deadline");
+        for (method, end, count) in stream_ends() {
+            self.sample(name, &[("rpc_method", &method), ("end", end)], count);
+        }
     }
 
     fn fallback_messages(&mut self) {

@@ -99,7 +99,11 @@ pub use crate::telemetry::{
 
 // Logs. `rpcnet-cluster`, `rpcnet-http`, `rpcnet-postgres` and `rpcnet-app` limit repeated warnings by the
 // same rules as this crate.
-pub use crate::base::{lasting::LastingFault, log_limit::warning_due};
+pub use crate::base::{
+    error_kinds::ErrorKinds,
+    lasting::{Due, LastingFault},
+    log_limit::{error_due, warning_due},
+};
 
 // Tasks. `rpcnet-cluster`, `rpcnet-http` and `rpcnet-app` spawn tasks that keep their label in test logs. The
 // receivers of `watch` wake in a fixed order, so that a test can repeat a run from its seed.

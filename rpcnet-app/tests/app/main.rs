@@ -27,6 +27,7 @@ mod orders;
 mod partitions;
 mod payments;
 mod platforms;
+mod quiet_log;
 mod quorum;
 mod readiness;
 mod resume;

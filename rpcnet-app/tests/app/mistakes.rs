@@ -100,7 +100,7 @@ async fn a_rule_for_another_trust_domain_is_a_warning_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_rule_with_a_misspelled_caller_is_a_warning_at_the_first_and_the_tenth_call() {
+async fn a_rule_with_a_misspelled_caller_is_one_warning_for_many_calls() {
     let (secrets, warnings) = (Secrets::new(), Warnings::capture());
     let worker = inventory(&[("RPCNET_SECURITY", &secrets.file("workers"))]).await;
     let worker = RunningApp::start(worker.allow("*", ["spiffe://test/client/*"])).await;
@@ -116,7 +116,7 @@ async fn a_rule_with_a_misspelled_caller_is_a_warning_at_the_first_and_the_tenth
         &text,
         &["spiffe://test/clients/1", "spiffe://test/client/*", "add its identity to the rule"],
     );
-    assert_eq!(text.matches("an access rule rejected a call").count(), 2);
+    assert_eq!(text.matches("an access rule rejected a call").count(), 1);
 }
 
 #[tokio::test]

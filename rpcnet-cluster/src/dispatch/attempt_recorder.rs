@@ -211,7 +211,10 @@ impl AttemptRecorder {
         if self.stage == Stage::Ended {
             return;
         }
-        if !matches!(ending, Ending::Succeeded | Ending::Cancelled | Ending::Full) {
+
+        // The deadline is the usual end of a subscription. The health still compares it, and so finds a worker whose streams alone hang.
+        let has_expired = ending == Ending::TimedOut && self.stage == Stage::Receiving;
+        if !has_expired && !matches!(ending, Ending::Succeeded | Ending::Cancelled | Ending::Full) {
             self.endpoint().load().count_failed_attempt();
             self.endpoint().sample_call_error(|| error().1);
         }

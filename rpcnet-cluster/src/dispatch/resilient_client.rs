@@ -498,7 +498,7 @@ impl ResilientClient {
 
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
         let now = Instant::now();
-        let mut timer = CallTimer::start(&mut request, now);
+        let mut timer = self.start_call(&mut request, now);
 
         let mut call = self.new_call(&mut request, now, true);
         let mut result = call.run().await;
@@ -565,8 +565,13 @@ impl ResilientClient {
 
     /// Creates a call with the options of this client.
     #[inline]
-    fn new_call<'a>(&'a self, request: &'a mut Request, now: Instant, is_reported: bool) -> Driver<'a> {
+    fn start_call(&self, request: &mut Request, now: Instant) -> CallTimer {
         request.options = self.complete(std::mem::take(&mut request.options));
+        CallTimer::start(request, now)
+    }
+
+    #[inline]
+    fn new_call<'a>(&'a self, request: &'a mut Request, now: Instant, is_reported: bool) -> Driver<'a> {
         Driver::new(&self.shared, request, now, &self.policy, is_reported)
     }
 
@@ -604,7 +609,7 @@ impl CallInvoker for ResilientClient {
                 return Box::pin(self.run_and_report(callback, request)).await;
             }
             let now = Instant::now();
-            let mut timer = CallTimer::start(&mut request, now);
+            let mut timer = self.start_call(&mut request, now);
             let mut result = self.new_call(&mut request, now, false).run().await;
             timer.finish_and_watch(&mut result);
             result

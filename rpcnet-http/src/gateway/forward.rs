@@ -34,8 +34,14 @@ pub(super) async fn invoke(
         request.options = request.options.unverified_name();
     }
 
-    let mut timer =
-        CallTimer::start(&mut Request::untyped(label, Bytes::new(), CallOptions::new()), Instant::now());
+    // The timer needs the deadline of a stream.
+    let mut measured = Request::untyped(label, Bytes::new(), CallOptions::new());
+    if request.streaming {
+        measured.streaming = true;
+        measured.options = request.options.clone().or(&client.default_options());
+    }
+
+    let mut timer = CallTimer::start(&mut measured, Instant::now());
     let mut result = forward(client, Request { measure: false, ..request }, caller_timeout).await;
     timer.finish_and_watch(&mut result);
     result

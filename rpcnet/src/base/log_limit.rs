@@ -1,67 +1,62 @@
-//! Limits the rate of warnings that each call can cause.
+//! Limits the lines that each call or connection can cause, for code that has no [`ErrorKinds`] of its own.
 
 use std::{
     collections::BTreeMap,
-    time::{Duration, Instant},
+    fmt::Display,
+    sync::{Arc, Weak},
 };
 
 use parking_lot::Mutex;
 
-use super::MethodId;
+use super::{MethodId, error_kinds::ErrorKinds, error_text::shorten, lasting::Due, task};
 
-/// The minimum time between two equal warnings.
-pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// The lines of each event, by the hash of their subject.
+type Events = BTreeMap<&'static str, ErrorKinds<MethodId>>;
 
-/// The maximum number of subjects per event and interval. A subject can come from a peer.
-const SUBJECTS_MAX: usize = 64;
+static OF_PROCESS: Mutex<Events> = Mutex::new(BTreeMap::new());
 
-static EVENTS: Mutex<BTreeMap<&str, Warnings>> = Mutex::new(BTreeMap::new());
+/// Each app of a test cluster stands for a process, and has the clock of its test.
+static OF_TEST_APPS: Mutex<Vec<(Weak<str>, Events)>> = Mutex::new(Vec::new());
 
 /// Returns `Some` if this process may log `event` about `subject`, and assumes that it then does. The number is that of the
-/// suppressed lines since the last one of this event, about any subject.
+/// suppressed lines since the last one.
 pub fn warning_due(event: &'static str, subject: &str) -> Option<u64> {
-    EVENTS.lock().entry(event).or_default().add(MethodId::from_name(subject), Instant::now())
+    error_due(event, subject, "").map(|due| due.suppressed)
 }
 
-#[derive(Default)]
-struct Warnings {
-    /// The time of each recent line, by the hash of its subject.
-    recent: BTreeMap<MethodId, Instant>,
-    suppressed: u64,
-}
+/// Like [`warning_due`], for a line with an error. Another error is logged at once.
+pub fn error_due(event: &'static str, subject: &str, error: impl Display) -> Option<Due> {
+    let (subject, text) = (MethodId::from_name(subject), shorten(error));
+    let add = |events: &mut Events, now| events.entry(event).or_default().add(now, subject, &text, "");
 
-impl Warnings {
-    fn add(&mut self, subject: MethodId, now: Instant) -> Option<u64> {
-        self.recent.retain(|_, logged_at| now - *logged_at < REPEAT_INTERVAL);
-        if self.recent.len() >= SUBJECTS_MAX || self.recent.contains_key(&subject) {
-            self.suppressed += 1;
-            return None;
-        }
+    let Some(label) = task::label() else { return add(&mut OF_PROCESS.lock(), std::time::Instant::now()) };
+    let label = Arc::downgrade(&label);
 
-        self.recent.insert(subject, now);
-        Some(std::mem::take(&mut self.suppressed))
-    }
+    let mut apps = OF_TEST_APPS.lock();
+    apps.retain(|(label, _)| label.strong_count() > 0);
+    let index = apps.iter().position(|(other, _)| other.ptr_eq(&label)).unwrap_or_else(|| {
+        apps.push((label, Events::new()));
+        apps.len() - 1
+    });
+    add(&mut apps[index].1, tokio::time::Instant::now().into_std())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    #[test]
-    fn a_limited_number_of_subjects_is_due_once_per_interval() {
-        let (mut warnings, start) = (Warnings::default(), Instant::now());
-        let due = [0, 9, 10].map(|seconds| {
-            let now = start + Duration::from_secs(seconds);
-            (0..1_000).filter_map(|subject| warnings.add(MethodId::from_bits(subject), now)).count()
-        });
-        assert_eq!(due, [SUBJECTS_MAX, 0, SUBJECTS_MAX]);
-    }
+    #[tokio::test(start_paused = true)]
+    async fn each_app_counts_its_own_lines_per_subject_and_error() {
+        let app = async || {
+            let due = |subject, error| error_due("test", subject, error).map(|due| due.suppressed);
+            let lines = [due("a", "timeout"), due("a", "timeout"), due("b", "timeout"), due("a", "deadlock")];
+            assert_eq!(lines, [Some(0), None, Some(0), Some(0)]);
 
-    #[test]
-    fn the_next_line_counts_the_suppressed_ones() {
-        let (mut warnings, start) = (Warnings::default(), Instant::now());
-        let lines = [0, 1, 2, 10, 20]
-            .map(|seconds| warnings.add(MethodId::from_bits(1), start + Duration::from_secs(seconds)));
-        assert_eq!(lines, [Some(0), None, None, Some(2), Some(0)]);
+            tokio::time::sleep(Duration::from_secs(3_600)).await;
+            assert_eq!([due("b", "timeout"), due("a", "timeout")], [Some(0), Some(1)]);
+        };
+        tokio::join!(task::with_label("web".into(), app()), task::with_label("web".into(), app()));
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod background;
 pub(crate) mod causes;
 mod error;
+pub(crate) mod error_kinds;
 pub(crate) mod error_text;
 mod handover;
 mod http_status;
@@ -31,6 +32,7 @@ mod trace_context;
 pub(crate) mod trace_state;
 pub(crate) mod trial;
 pub mod watch;
+mod wording;
 mod write_batch;
 
 pub use self::{

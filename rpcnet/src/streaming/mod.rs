@@ -1,7 +1,7 @@
 //! Streams of values as arguments and results of calls.
 
 pub(crate) mod encoding;
-mod on_abort;
+mod on_end;
 pub(crate) mod replay;
 mod sender;
 mod source;
@@ -17,6 +17,7 @@ use futures_core::Stream;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+pub(crate) use on_end::StreamEnd;
 pub use sender::{SendError, StreamSender};
 pub(crate) use source::{ItemSource, PollFill};
 

@@ -8,12 +8,13 @@ use tokio::time::Instant;
 
 use super::{
     errors::{self, MethodErrors},
-    is_intermediate, is_stream_failure,
+    is_intermediate, is_stream_expiry, is_stream_failure,
     metrics::{self, Key, Outcome, Side},
 };
 use crate::{
-    base::{Code, Executed, Reason, Status},
+    base::{Code, Reason, Status},
     call::{Context, MethodName, Request, Response},
+    streaming::StreamEnd,
 };
 
 /// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
@@ -42,16 +43,22 @@ struct ClientCall {
     started_at: Instant,
     /// The deadline of the handler that makes the call.
     deadline: Option<std::time::Instant>,
+    /// The deadline of the call itself, if it has streams.
+    stream_deadline: Option<std::time::Instant>,
 }
 
 impl CallTimer {
     /// Starts to measure a call at the client. Clears [`Request::measure`], so that its attempts do not count as further calls.
+    /// The request should already have the default options of its invoker.
     #[inline]
     pub fn start(request: &mut Request, now: Instant) -> Self {
         Self(std::mem::take(&mut request.measure).then(|| {
             let (handler, deadline) = Context::current_call().unzip();
             let key = Key { handler, ..Key::new(Side::Client, request.method) };
-            ClientCall { key, name: request.name.clone(), started_at: now, deadline: deadline.flatten() }
+            let stream_deadline = if request.streaming { request.deadline(now.into_std()) } else { None };
+
+            let name = request.name.clone();
+            ClientCall { key, name, started_at: now, deadline: deadline.flatten(), stream_deadline }
         }))
     }
 
@@ -82,21 +89,26 @@ impl ClientCall {
     fn watch_stream(&self, response: &mut Response) {
         let key = Key { outcome: Outcome::StreamError, ..self.key };
         let (name, elapsed) = (self.name.clone(), self.started_at.elapsed());
+        let (started_at, deadline) = (self.started_at, self.stream_deadline);
 
-        let report = move |status: Option<&Status>| {
-            if let Some(status) = status.filter(|status| is_stream_failure(status)) {
+        let report = move |end: StreamEnd<'_>| {
+            let StreamEnd::Failed(status) = end else { return };
+
+            if is_stream_expiry(status, has_timed_out(started_at, deadline)) {
+                errors::handle_received_expiry(&name, started_at.elapsed());
+            } else if is_stream_failure(status) {
                 metrics::record(key, &name, || elapsed);
                 errors::handle_received_stream(&name, status);
             }
         };
-        response.items = response.items.take().map(|items| items.on_abort(report));
+        response.items = response.items.take().map(|items| items.on_end(report));
     }
 }
 
 impl Drop for CallTimer {
     #[inline]
     fn drop(&mut self) {
-        if let Some(ClientCall { key, name, started_at, deadline }) = &self.0 {
+        if let Some(ClientCall { key, name, started_at, deadline, .. }) = &self.0 {
             let outcome = outcome_of_drop(*started_at, *deadline);
             metrics::record(Key { outcome, ..*key }, name, || started_at.elapsed());
         }
@@ -159,25 +171,31 @@ impl ServedCall {
     }
 
     fn watch_stream(&self, errors: Arc<MethodErrors>, response: &mut Response) {
-        let key = Key { outcome: Outcome::StreamError, ..self.key() };
+        let key = self.key();
         let (started_at, deadline) = (self.started_at, self.context.deadline());
         let elapsed = started_at.elapsed();
 
-        let report = move |status: Option<&Status>| {
-            let timeout = (outcome_of_drop(started_at, deadline) == TIMED_OUT).then(|| {
-                Status::new(
-                    Reason::DeadlineExceeded,
-                    Executed::Yes,
-                    "the deadline passed before the stream was complete",
-                )
-            });
+        let report = move |end: StreamEnd<'_>| {
+            let is_at_deadline = || has_timed_out(started_at, deadline);
+            let outcome = match end {
+                StreamEnd::Complete => Outcome::StreamComplete,
+                StreamEnd::Dropped if is_at_deadline() => Outcome::StreamExpired,
+                StreamEnd::Failed(status) if is_stream_expiry(status, is_at_deadline()) => {
+                    Outcome::StreamExpired
+                }
+                StreamEnd::Failed(status) if is_stream_failure(status) => {
+                    errors.handle_stream_error(status);
+                    Outcome::StreamError
+                }
+                _ => return,
+            };
 
-            if let Some(status) = status.or(timeout.as_ref()).filter(|status| is_stream_failure(status)) {
-                metrics::record(key, &errors.method, || elapsed);
-                errors.handle_stream_error(status);
+            metrics::record(Key { outcome, ..key }, &errors.method, || elapsed);
+            if outcome == Outcome::StreamExpired {
+                errors.handle_stream_expiry(started_at.elapsed());
             }
         };
-        response.items = response.items.take().map(|items| items.on_abort(report));
+        response.items = response.items.take().map(|items| items.on_end(report));
     }
 
     #[inline]
@@ -214,11 +232,13 @@ fn with_result(key: Key, result: Result<&Response, &Status>) -> Key {
 }
 
 fn outcome_of_drop(started_at: Instant, deadline: Option<std::time::Instant>) -> Outcome {
+    if has_timed_out(started_at, deadline) { TIMED_OUT } else { CANCELLED }
+}
+
+fn has_timed_out(started_at: Instant, deadline: Option<std::time::Instant>) -> bool {
     let timeout = deadline.map(|deadline| deadline - started_at.into_std());
-    let has_timed_out = timeout.is_some_and(|timeout| {
+    timeout.is_some_and(|timeout| {
         started_at.elapsed()
             >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
-    });
-
-    if has_timed_out { TIMED_OUT } else { CANCELLED }
+    })
 }

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{
-    error_kinds::{ErrorKinds, Kind, Wording},
-    metrics::{OTHER_METHOD, Outcome, is_own_method},
-};
+use super::metrics::{OTHER_METHOD, Outcome, is_own_method};
 use crate::{
-    base::{Code, MethodId, Reason, Status, error_text, log_limit::warning_due},
+    base::{
+        Code, MethodId, Reason, Status, error_kinds::ErrorKinds, error_text, lasting::Due,
+        log_limit::error_due,
+    },
     call::{Context, MethodName, Response},
     descriptor::{MethodLayout, PrintedError},
     schema::Schema,
@@ -31,13 +31,32 @@ const SOURCE_BYTES_MAX: usize = 512;
 /// The maximum number of errors per method in a report.
 const REPORTED_ERRORS_MAX: usize = 4;
 
+/// A report has the errors of this time before the last one.
+const REPORTED_TIME: Duration = Duration::from_secs(10);
+
 /// The errors of one method of a server.
 #[derive(Debug)]
 pub(crate) struct MethodErrors {
     pub(super) method: MethodName,
     /// The name of the server in its cluster. Only a worker passes the source of an error to its client.
     pub(crate) worker: OnceLock<String>,
-    kinds: Mutex<ErrorKinds>,
+    kinds: Mutex<ErrorKinds<Kind>>,
+}
+
+/// The errors that can share their lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Kind {
+    outcome: Outcome,
+    variant: Option<&'static str>,
+    reason: Option<Reason>,
+    /// The nested method that has caused the error.
+    nested: Option<MethodId>,
+}
+
+impl Kind {
+    fn new(outcome: Outcome) -> Self {
+        Self { outcome, variant: None, reason: None, nested: None }
+    }
 }
 
 /// One of the last errors of a method.
@@ -57,11 +76,37 @@ impl MethodErrors {
 
     /// Returns the last error of each kind, the newest first.
     pub(crate) fn recent(&self) -> Vec<ErrorSample> {
-        let kinds = self.kinds.lock();
-        let texts = kinds.last_texts().take(REPORTED_ERRORS_MAX);
-        texts
-            .map(|(outcome, text)| ErrorSample { code: outcome.name().to_owned(), text: text.to_owned() })
-            .collect()
+        let mut kinds = self.kinds.lock();
+        let is_error = |outcome: Outcome| outcome != Outcome::Ok && !outcome.is_stream_end();
+        let mut errors = kinds.entries().filter(|entry| is_error(entry.kind.outcome)).peekable();
+        let Some(last_at) = errors.peek().map(|entry| entry.fault.last_at()) else { return Vec::new() };
+
+        let (mut reported, mut samples) = (Vec::new(), Vec::new());
+        for entry in errors.take_while(|entry| last_at - entry.fault.last_at() < REPORTED_TIME) {
+            if samples.len() < REPORTED_ERRORS_MAX && !reported.contains(&entry.kind) {
+                reported.push(entry.kind);
+                let code = entry.kind.outcome.name().to_owned();
+                samples.push(ErrorSample { code, text: entry.last_text.clone() });
+            }
+        }
+        samples
+    }
+
+    /// Logs the counts that no further line would have: those of the errors that have ended, or of all if the server has stopped.
+    pub(crate) fn log_last_counts(&self, has_stopped: bool) {
+        let now = Instant::now().into_std();
+
+        let mut counts = Vec::new();
+        for entry in self.kinds.lock().entries().filter(|entry| has_stopped || entry.fault.has_ended(now)) {
+            let suppressed = entry.fault.take_suppressed();
+            if suppressed > 0 {
+                counts.push((entry.last_text.clone(), suppressed, (now - entry.fault.last_at()).as_secs()));
+            }
+        }
+
+        for (last, suppressed, seconds_ago) in counts {
+            info!(target: TARGET, method = &*self.method, ?last, seconds_ago, suppressed, "a repeated message has ended");
+        }
     }
 
     /// Logs the error that the handler has returned, and sets the source of its response.
@@ -84,12 +129,12 @@ impl MethodErrors {
 
         let PrintedError { variant, text } = response.print_error(layout);
         let error = error_text::of_program(&text);
-        let nested = source.and_then(|source| source.split(" on ").next()).map(MethodId::from_name);
+        let nested = source.map(method_of_source).map(MethodId::from_name);
 
-        if let Some(suppressed) =
+        if let Some(Due { suppressed, surge }) =
             self.add(Kind { variant, nested, ..Kind::new(Outcome::AppError) }, &error, &error)
         {
-            warn!(target: TARGET, method, variant, ?error, began_in = source.map(tracing::field::debug), suppressed, "handler returned an error");
+            warn!(target: TARGET, method, variant, ?error, began_in = source.map(tracing::field::debug), suppressed, surge, "handler returned an error");
         }
     }
 
@@ -106,17 +151,26 @@ impl MethodErrors {
             matches!(status.reason(), Reason::Panicked | Reason::StoreUnavailable | Reason::StepIncomplete);
         let due = self.add_status(Outcome::Failed(status.code()), status).filter(|_| !is_logged);
 
-        if let Some((error, suppressed)) = due {
+        if let Some((error, Due { suppressed, surge })) = due {
             let (method, code) = (&*self.method, status.code().name());
             let caller = context.identity().map(Identity::as_str);
-            warn!(target: TARGET, method, code, ?error, caller, suppressed, "the server failed a call");
+            warn!(target: TARGET, method, code, ?error, caller, suppressed, surge, "the server failed a call");
         }
     }
 
     #[cold]
     pub(super) fn handle_stream_error(&self, status: &Status) {
-        if let Some((error, suppressed)) = self.add_status(Outcome::StreamError, status) {
-            warn!(target: TARGET, method = &*self.method, reason = ?status.reason(), ?error, suppressed, "a response stream failed");
+        if let Some((error, Due { suppressed, surge })) = self.add_status(Outcome::StreamError, status) {
+            warn!(target: TARGET, method = &*self.method, reason = ?status.reason(), ?error, suppressed, surge, "a response stream failed");
+        }
+    }
+
+    /// Logs a stream that was open until its deadline. The server cannot distinguish an idle subscription from a stuck download.
+    #[cold]
+    pub(super) fn handle_stream_expiry(&self, time: Duration) {
+        let text = format!("the stream was not complete after {time:.1?}");
+        if let Some(Due { suppressed, surge }) = self.add(Kind::new(Outcome::StreamExpired), "", &text) {
+            warn!(target: TARGET, method = &*self.method, time = %format_args!("{time:.1?}"), suppressed, surge, "a response stream has reached its deadline");
         }
     }
 
@@ -132,39 +186,40 @@ impl MethodErrors {
             }
             None => format!("{elapsed:.1?}"),
         };
-        let error = format!("no response after {time}");
-        let Some(suppressed) = self.add(Kind { nested, ..Kind::new(outcome) }, "", &error) else { return };
+        let error = format!("{} response after {time}", if outcome == Outcome::Ok { "a" } else { "no" });
+        let Some(Due { suppressed, surge }) = self.add(Kind { nested, ..Kind::new(outcome) }, "", &error)
+        else {
+            return;
+        };
 
         let method = &*self.method;
         match outcome {
             Outcome::Ok => {
-                info!(target: TARGET, method, ?time, suppressed, "a call succeeded, but used most of its timeout");
+                info!(target: TARGET, method, ?time, suppressed, surge, "a call succeeded, but used most of its timeout");
             }
             Outcome::Failed(Code::Cancelled) => {
-                warn!(target: TARGET, method, ?error, suppressed, "a slow call was cancelled");
+                warn!(target: TARGET, method, ?error, suppressed, surge, "a slow call was cancelled");
             }
-            _ => warn!(target: TARGET, method, ?error, suppressed, "a call timed out"),
+            _ => warn!(target: TARGET, method, ?error, suppressed, surge, "a call timed out"),
         }
     }
 
     /// Returns the text of a status, and the result of [`ErrorKinds::add`].
-    fn add_status(&self, outcome: Outcome, status: &Status) -> Option<(String, u64)> {
+    fn add_status(&self, outcome: Outcome, status: &Status) -> Option<(String, Due)> {
         let error =
             if outcome == Outcome::StreamError { status.stream_error_text() } else { status.error_text() };
-        let suppressed =
-            self.add(Kind { reason: Some(status.reason()), ..Kind::new(outcome) }, &error, &error)?;
-        Some((error, suppressed))
+        let due = self.add(Kind { reason: Some(status.reason()), ..Kind::new(outcome) }, &error, &error)?;
+        Some((error, due))
     }
 
     /// `compared` is the part of `text` that distinguishes two errors of a kind.
-    fn add(&self, kind: Kind, compared: &str, text: &str) -> Option<u64> {
+    fn add(&self, kind: Kind, compared: &str, text: &str) -> Option<Due> {
         // Clients try unknown methods during each deployment, and log a call that no worker accepts.
         if is_protocol_method(&self.method) || *self.method == *OTHER_METHOD {
             return None;
         }
 
-        let wording = Wording::of(compared);
-        self.kinds.lock().add(Instant::now().into_std(), kind, wording, text)
+        self.kinds.lock().add(Instant::now().into_std(), kind, compared, text)
     }
 }
 
@@ -190,6 +245,10 @@ pub(crate) fn is_protocol_method(method: &str) -> bool {
     is_own_method(method) || [Schema::METHOD, "RegistryFeed/follow"].contains(&method)
 }
 
+fn method_of_source(source: &str) -> &str {
+    source.split_once(" on ").map_or(source, |(method, _worker)| method)
+}
+
 /// Keeps the source of a failed attempt for the current handler. Outside of a handler, the chain of calls ends, and it is logged.
 #[cold]
 pub(crate) fn handle_received(method: MethodId, source: &str) {
@@ -197,8 +256,9 @@ pub(crate) fn handle_received(method: MethodId, source: &str) {
 
     if let Some(context) = Context::current() {
         context.response_extras().attempt_source = Some((method, source.into()));
-    } else if let Some(suppressed) = warning_due("received error", source) {
-        tracing::warn!(target: TARGET, began_in = ?source, suppressed, "a worker returned an error");
+    } else if let Some(Due { suppressed, surge }) = error_due("received error", method_of_source(source), "")
+    {
+        tracing::warn!(target: TARGET, began_in = ?source, suppressed, surge, "a worker returned an error");
     }
 }
 
@@ -223,12 +283,24 @@ pub(super) fn handle_received_stream(method: &str, status: &Status) {
     log_at_client("a received stream failed", method, status, Status::stream_error_text);
 }
 
-fn log_at_client(event: &'static str, method: &str, status: &Status, text: fn(&Status) -> String) {
-    let reason = status.reason();
-
+#[cold]
+pub(super) fn handle_received_expiry(method: &str, time: Duration) {
     if !is_protocol_method(method)
-        && let Some(suppressed) = warning_due(event, &format!("{method} {reason:?}"))
+        && let Some(Due { suppressed, surge }) = error_due("expired stream", method, "")
     {
-        warn!(target: TARGET, method, code = status.code().name(), error = ?text(status), suppressed, "{event}");
+        warn!(target: TARGET, method, time = %format_args!("{time:.1?}"), suppressed, surge, "a received stream has reached its deadline");
+    }
+}
+
+fn log_at_client(event: &'static str, method: &str, status: &Status, text: fn(&Status) -> String) {
+    if is_protocol_method(method) {
+        return;
+    }
+
+    let error = text(status);
+    if let Some(Due { suppressed, surge }) =
+        error_due(event, &format!("{method} {:?}", status.reason()), &error)
+    {
+        warn!(target: TARGET, method, code = status.code().name(), ?error, suppressed, surge, "{event}");
     }
 }

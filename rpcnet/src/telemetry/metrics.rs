@@ -18,7 +18,7 @@
 //! ```
 //!
 //! A call with a response stream is measured until its method has returned the stream. If the stream fails later, the call counts a
-//! second time, as `STREAM_ERROR`.
+//! second time, as `STREAM_ERROR`. A stream that reaches the deadline of its call has not failed.
 
 // The durations do not use the crate `metrics`. Its exporter stores each sample, which is slow for calls of a
 // few microseconds, and the live page of `rpcnet-http` could not read the histograms of another recorder.
@@ -90,11 +90,26 @@ pub fn durations_by_replay() -> Vec<(bool, CallDurations)> {
     merge(Side::Server, |key| key.is_replayed)
 }
 
-/// Adds up the histograms with the same group, method and outcome.
+/// Returns the numbers of response streams of the servers, by method and by their end: `complete` or `deadline`. For `rpcnet-http`.
+#[doc(hidden)]
+pub fn stream_ends() -> impl Iterator<Item = (MethodName, &'static str, u64)> {
+    let ends = merge_matching(|key| key.outcome.is_stream_end(), |_| ());
+    ends.into_iter().map(|((), streams)| (streams.method.clone(), streams.status_code, streams.count()))
+}
+
+/// Adds up the histograms of the calls of one side.
 fn merge<G: Ord>(side: Side, group: impl Fn(&Key) -> G) -> Vec<(G, CallDurations)> {
+    merge_matching(|key| key.side == side && !key.outcome.is_stream_end(), group)
+}
+
+/// Adds up the histograms with the same group, method and outcome.
+fn merge_matching<G: Ord>(
+    matches: impl Fn(&Key) -> bool,
+    group: impl Fn(&Key) -> G,
+) -> Vec<(G, CallDurations)> {
     let mut merged = BTreeMap::new();
     for Shard(histograms) in &SHARDS {
-        for (key, part) in histograms.lock().iter().filter(|(key, _)| key.side == side) {
+        for (key, part) in histograms.lock().iter().filter(|(key, _)| matches(key)) {
             let entry = merged.entry((group(key), part.method.to_string(), part.status_code));
             entry.and_modify(|total: &mut CallDurations| total.add(part)).or_insert_with(|| part.clone());
         }
@@ -206,6 +221,8 @@ pub(super) enum Outcome {
     Ok,
     AppError,
     StreamError,
+    StreamComplete,
+    StreamExpired,
     Failed(Code),
 }
 
@@ -224,8 +241,15 @@ impl Outcome {
             Self::Ok => "OK",
             Self::AppError => "APP_ERROR",
             Self::StreamError => STREAM_ERROR,
+            Self::StreamComplete => "complete",
+            Self::StreamExpired => "deadline",
             Self::Failed(code) => code.name(),
         }
+    }
+
+    /// Returns whether this is an end of a stream that is no failure, and therefore no status code of its call.
+    pub(super) fn is_stream_end(self) -> bool {
+        matches!(self, Self::StreamComplete | Self::StreamExpired)
     }
 }
 

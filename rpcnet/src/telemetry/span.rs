@@ -194,9 +194,17 @@ impl CallSpan {
 
         let method = method.clone();
         let parent = self.trace().map(|context| TraceParent { context, state: None });
-        response.items = Some(items.on_abort(move |status| {
-            if let Some(status) = status.filter(|status| super::is_stream_failure(status)) {
-                let mut span = Self::new("internal", &method, Some(&method), None, || parent);
+        let deadline = self.deadline;
+        response.items = Some(items.on_end(move |end| {
+            let crate::streaming::StreamEnd::Failed(status) = end else { return };
+            if !super::is_stream_failure(status) {
+                return;
+            }
+
+            let mut span = Self::new("internal", &method, Some(&method), None, || parent);
+            if super::is_stream_expiry(status, deadline.is_some_and(|deadline| deadline <= Instant::now())) {
+                span.record_status(Code::DeadlineExceeded.name(), Executed::Yes, None);
+            } else {
                 span.record_status(
                     Outcome::StreamError.name(),
                     Executed::Yes,

@@ -135,8 +135,8 @@ impl Channel {
         async move {
             let request: &mut Request = request.borrow_mut();
             let now = Instant::now();
-            let timer = CallTimer::start(request, now);
             request.options = std::mem::take(&mut request.options).or(&self.options);
+            let timer = CallTimer::start(request, now);
             let (deadline, origin) = request.deadline_with_origin(now.into_std());
             let mut call = ChannelCall {
                 channel: self,

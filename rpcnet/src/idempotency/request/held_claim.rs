@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::records::Records;
 use crate::{
-    base::log_limit::warning_due,
+    base::log_limit::error_due,
     idempotency::{
         interface::{RecordStore, StoreFuture},
         values::{RecordId, RequestOutcome, StoreError},
@@ -48,8 +48,8 @@ impl HeldClaim {
                 Err(StoreError::Fenced) => {
                     return tracing::error!(id = %self.id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again, unless an operator has cancelled it");
                 }
-                Err(error) if let Some(suppressed) = warning_due("failed renewal", "") => {
-                    tracing::warn!(id = %self.id, %error, suppressed, "cannot renew the claim of a running keyed call");
+                Err(error) if let Some(due) = error_due("failed renewal", "", &error) => {
+                    tracing::warn!(id = %self.id, %error, suppressed = due.suppressed, "cannot renew the claim of a running keyed call");
                 }
                 _ => {}
             }

@@ -17,7 +17,7 @@ use super::{
     statuses::{self, LostClaim},
 };
 use crate::{
-    base::{Executed, Reason, ResponseKind, Status, log_limit::warning_due, task},
+    base::{Executed, Reason, ResponseKind, Status, log_limit::error_due, task},
     call::{Context, Response},
     idempotency::{
         interface::{Claim, ClaimedRecord, RecordStore},
@@ -266,9 +266,9 @@ impl ExecutionLease {
         if tokio::runtime::Handle::try_current().is_ok() {
             task::spawn(async move {
                 if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await
-                    && let Some(suppressed) = warning_due("unrecorded abort", "")
+                    && let Some(due) = error_due("unrecorded abort", "", &error)
                 {
-                    tracing::warn!(%error, suppressed, "cannot record that a keyed call was aborted");
+                    tracing::warn!(%error, suppressed = due.suppressed, "cannot record that a keyed call was aborted");
                 }
             });
         }

@@ -22,7 +22,7 @@ use super::{
     unfinished::UnfinishedRequests,
 };
 use crate::{
-    base::{Executed, Status, log_limit::warning_due},
+    base::{Executed, Status, log_limit::error_due},
     call::RetryHistory,
     idempotency::{
         backends::table::{KeyedLookup, RecordTable},
@@ -275,8 +275,8 @@ impl Records {
 
     /// Logs and counts an error of the store that rejects a call, and returns the status for that call.
     pub(super) fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
-        if let Some(suppressed) = warning_due("failed look-up", "") {
-            tracing::warn!(%error, suppressed, "keyed call rejected: cannot look up its record");
+        if let Some(due) = error_due("failed look-up", "", &error) {
+            tracing::warn!(%error, suppressed = due.suppressed, "keyed call rejected: cannot look up its record");
         }
         self.store_health.record_write(&Err(error.clone()));
 

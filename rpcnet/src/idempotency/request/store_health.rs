@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    base::{lasting::LastingFault, log_limit::warning_due},
+    base::{lasting::LastingFault, log_limit::error_due},
     idempotency::{interface::RecordStore, values::StoreError},
 };
 
@@ -72,8 +72,8 @@ impl HealthTracker {
 
     /// Logs and records the error of an operation that has no warning of its own.
     pub(crate) fn report_error(&self, error: &StoreError) {
-        if let Some(suppressed) = warning_due("failed store operation", "") {
-            tracing::warn!(%error, suppressed, "an operation of the request store has failed");
+        if let Some(due) = error_due("failed store operation", "", error) {
+            tracing::warn!(%error, suppressed = due.suppressed, "an operation of the request store has failed");
         }
         self.record_write(&Err(error.clone()));
     }

@@ -8,7 +8,11 @@ use super::{
     storage::Storage,
 };
 use crate::{
-    base::{Code, Reason, Status, log_limit::warning_due},
+    base::{
+        Code, Reason, Status,
+        lasting::Due,
+        log_limit::{error_due, warning_due},
+    },
     call::Request,
     idempotency::{
         interface::Stop,
@@ -68,7 +72,7 @@ impl Steps {
         if cause.reason() != Reason::StoreUnavailable || cause.retry_after().is_some() {
             return cause;
         }
-        if let Some(suppressed) = warning_due("failed journal", "") {
+        if let Some(Due { suppressed, .. }) = error_due("failed journal", "", cause.message()) {
             log!(warn, self, error = cause.message(), suppressed, "cannot use the journal of a request");
         }
         cause.with_message("the journal of the steps is unavailable (the log of the server has the cause)")
@@ -137,10 +141,10 @@ impl RequestWithSteps {
             return;
         }
         storage.records.unfinished.remove(self.request.record);
-        if steps.durable.as_ref().is_some_and(|durable| durable.history.is_some()) {
-            log!(info, steps, "the workers have finished a durable request");
-        } else {
+        if steps.durable.as_ref().is_none_or(|durable| durable.history.is_none()) {
             log!(info, steps, "a retry has finished a request");
+        } else if let Some(suppressed) = warning_due("finished request", &steps.method_name) {
+            log!(info, steps, suppressed, "the workers have finished a durable request");
         }
 
         let ids = steps.skipped_ids(&run).into_iter().map(|id| id.to_string());
@@ -154,7 +158,7 @@ impl RequestWithSteps {
         }
     }
 
-    /// Logs each request with an effect at least once. `status` is `None` if the caller gets the error of the handler.
+    /// Logs a run that has left its request without a result. `status` is `None` if the caller gets the error of the handler.
     pub(super) fn report_unfinished(&self, status: Option<&Status>, is_open: bool, remedy: Remedy) {
         let Stop { step, error, .. } = self.describe_failure(status);
         let (steps, run) = (&self.steps, self.steps.run.lock());
@@ -173,19 +177,52 @@ impl RequestWithSteps {
                 )
             });
         let is_held = is_open && remedy == Remedy::Hold;
-        if !is_new && !is_held && warning_due("unfinished request", &steps.method_name).is_none() {
-            return;
-        }
-
         let (step, error) = (step.as_deref(), error.as_deref());
         if is_held {
-            log!(error, steps, step, error, "a durable request waits for an operator");
-        } else if is_stuck {
-            log!(error, steps, step, error, has_effect, "a step has failed, and a retry alone does not help");
-        } else if is_open {
-            log!(warn, steps, step, error, "a durable request has failed, and the workers run it again");
+            return log!(error, steps, step, error, "a durable request waits for an operator");
+        }
+
+        // The store lists the open requests. For any other request with an effect, the log has the only list.
+        let due = if is_new && !is_open {
+            Some(Due { suppressed: 0, surge: None })
         } else {
-            log!(warn, steps, step, error, has_effect, "a request is unfinished until its caller retries it");
+            let subject = format!("{} {step:?} {is_stuck} {is_open}", steps.method_name);
+            error_due("unfinished request", &subject, error.unwrap_or_default())
+        };
+        let Some(Due { suppressed, surge }) = due else { return };
+
+        if is_stuck {
+            log!(
+                error,
+                steps,
+                step,
+                error,
+                has_effect,
+                suppressed,
+                surge,
+                "a step has failed, and a retry alone does not help"
+            );
+        } else if is_open {
+            log!(
+                warn,
+                steps,
+                step,
+                error,
+                suppressed,
+                surge,
+                "a durable request has failed, and the workers run it again"
+            );
+        } else {
+            log!(
+                warn,
+                steps,
+                step,
+                error,
+                has_effect,
+                suppressed,
+                surge,
+                "a request is unfinished until its caller retries it"
+            );
         }
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use crate::{
-    base::{Executed, Reason, ResponseKind, Status},
+    base::{Executed, Reason, ResponseKind, Status, lasting::Due, log_limit::error_due},
     call::{Context, Response},
     server::{
         admission::RunPermit,
@@ -197,7 +197,10 @@ fn decoding_panicked_status(route: &Route, panic: Box<dyn Any + Send>) -> Status
 pub(crate) fn log_panic(method: &str, event: &'static str, panic: Box<dyn Any + Send>) {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message");
-    tracing::error!(method, panic = text, "{event}");
+    if let Some(Due { suppressed, surge }) = error_due(event, method, text) {
+        tracing::error!(method, panic = text, suppressed, surge, "{event}");
+    }
+
     // The payload can be any type of the user, and its destructor can panic again.
     if let Err(second_panic) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
         std::mem::forget(second_panic);

@@ -18,7 +18,7 @@ use std::{
 use tokio::{
     sync::mpsc,
     task::{Id, JoinError, JoinSet},
-    time::Instant,
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -49,6 +49,9 @@ const RETIRING_CONNECTIONS_MAX: usize = 1024;
 
 /// The number of idle connections that are closed each time a port finds no file. It covers the connections that arrive until the next try.
 const CLOSED_PER_SHORTAGE: usize = 32;
+
+/// The time between two searches for errors that have ended, whose last counts are not yet in the log.
+const LAST_COUNTS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The accept loop and the connections that it has accepted.
 pub(crate) struct AcceptLoop {
@@ -116,6 +119,7 @@ impl AcceptLoop {
         self.dispatcher.keyed.handle_port_opened();
         self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut shortage = std::pin::pin!(open_files::shortage());
+        let mut last_counts = std::pin::pin!(sleep(LAST_COUNTS_INTERVAL));
         loop {
             tokio::select! {
                 // A fixed order keeps simulations reproducible: the same seed always gives the same run.
@@ -128,6 +132,10 @@ impl AcceptLoop {
                     shortage.set(open_files::shortage());
                     self.free_files();
                 }
+                () = &mut last_counts => {
+                    last_counts.set(sleep(LAST_COUNTS_INTERVAL));
+                    self.dispatcher.router.log_last_counts(false);
+                }
                 _ = self.handle_next_event(&signal) => {}
             }
         }
@@ -136,7 +144,10 @@ impl AcceptLoop {
         drop(runner);
         signal.start_drain(self.shutdown_timeout);
         let grace = signal.notice().draining().await.length;
+        let dispatcher = Arc::clone(&self.dispatcher);
         let report = self.drain(grace, &signal).await;
+
+        dispatcher.router.log_last_counts(true);
         signal.finish(report);
     }
 

@@ -143,21 +143,21 @@ pub(super) fn check_access(
     Err(Status::new(Reason::PermissionDenied, Executed::No, message))
 }
 
-/// Logs the first rejected call of a method, the tenth, the hundredth and so on. A wrong rule is then visible at the server, and
-/// no client can fill the log.
+/// Logs a rejected call, so that a wrong rule is visible at the server.
 pub(super) fn log_denied_call(
     allowed: &[IdentityPattern],
     caller: Option<&Identity>,
     method: &str,
-    count: u64,
+    suppressed: u64,
 ) {
-    if 10_u64.pow(count.ilog10()) != count {
-        return;
-    }
-
     // `rpcnet why` and the live page ask each worker for these reports.
     if matches!(method, "rpcnet/status" | "rpcnet/client") {
-        return tracing::info!(method, ?caller, count, "an access rule rejected the request for a report");
+        return tracing::info!(
+            method,
+            ?caller,
+            suppressed,
+            "an access rule rejected the request for a report"
+        );
     }
 
     let allowed: Vec<_> = allowed.iter().map(IdentityPattern::to_string).collect();
@@ -165,7 +165,7 @@ pub(super) fn log_denied_call(
         method,
         caller = caller.map_or("anonymous", Identity::as_str),
         ?allowed,
-        count,
+        suppressed,
         "an access rule rejected a call; if this caller is legitimate, add its identity to the rule (`allow`)"
     );
 }

@@ -1,16 +1,16 @@
 //! One method of a server, with its handler and the callers that may use it.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicU64, AtomicUsize, Ordering},
-};
+use std::sync::{Arc, OnceLock, atomic::AtomicUsize};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{
     access::{self, AnonymousCalls},
     handler::Handler,
 };
 use crate::{
-    base::{MethodId, Status},
+    base::{MethodId, Status, error_kinds::ErrorKinds},
     call::MethodName,
     descriptor::{Idempotency, MethodLayout},
     telemetry::errors::MethodErrors,
@@ -42,8 +42,8 @@ pub(crate) struct Route {
     pub(super) allowed_callers: OnceLock<Option<Vec<IdentityPattern>>>,
     /// Set together with `allowed_callers`.
     pub(super) anonymous_calls: OnceLock<AnonymousCalls>,
-    /// The number of calls that the access rules have rejected.
-    denied_calls: AtomicU64,
+    /// The calls that the access rules have rejected, by their caller.
+    denied_calls: Mutex<ErrorKinds<Option<Identity>>>,
     /// The number of response streams that have not ended. Their calls no longer count as running.
     pub(crate) open_streams: AtomicUsize,
 }
@@ -82,7 +82,7 @@ impl Route {
             admission_index: OnceLock::new(),
             allowed_callers: OnceLock::new(),
             anonymous_calls: OnceLock::new(),
-            denied_calls: AtomicU64::new(0),
+            denied_calls: Mutex::default(),
             open_streams: AtomicUsize::new(0),
         }
     }
@@ -128,9 +128,9 @@ impl Route {
     /// Counts a call that an access rule has rejected, and logs a few of them.
     #[cold]
     fn record_denied_call(&self, caller: Option<&Identity>) {
-        let count = self.denied_calls.fetch_add(1, Ordering::Relaxed) + 1;
-        if let Some(Some(allowed)) = self.allowed_callers.get() {
-            access::log_denied_call(allowed, caller, &self.name, count);
+        let due = self.denied_calls.lock().add(Instant::now().into_std(), caller.cloned(), "", "");
+        if let (Some(due), Some(Some(allowed))) = (due, self.allowed_callers.get()) {
+            access::log_denied_call(allowed, caller, &self.name, due.suppressed);
         }
     }
 }

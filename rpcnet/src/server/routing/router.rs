@@ -199,6 +199,13 @@ impl Router {
         self.methods.values()
     }
 
+    /// See [`MethodErrors::log_last_counts`].
+    pub(crate) fn log_last_counts(&self, has_stopped: bool) {
+        for route in self.routes() {
+            route.errors.log_last_counts(has_stopped);
+        }
+    }
+
     /// Returns the methods of the program. Those of RpcNet never have a limit.
     pub(super) fn own_routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.routes().filter(|route| !route.is_built_in())

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::base::log_limit::warning_due;
+use crate::base::log_limit::error_due;
 use crate::idempotency::{
     backends::url::{StoreUrl, namespace_name},
     interface::{Claim, ClaimResult, FINISH_TIMEOUT_DEFAULT},
@@ -146,8 +146,8 @@ impl WhenUnavailable {
                 Ok(ClaimResult::MaybeForgotten)
             }
             Self::RunUnrecorded => {
-                if let Some(suppressed) = warning_due("unrecorded run", "") {
-                    tracing::warn!(%error, suppressed, "running a keyed call without a record: a repeat can run it again");
+                if let Some(due) = error_due("unrecorded run", "", &error) {
+                    tracing::warn!(%error, suppressed = due.suppressed, "running a keyed call without a record: a repeat can run it again");
                 }
                 Ok(ClaimResult::Run {
                     fence: Self::UNRECORDED_FENCE,

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::state::DurableCalls;
 use crate::{
-    base::{Code, Executed, Reason, Status, error_text, log_limit::warning_due},
+    base::{Code, Executed, Reason, Status, error_text, log_limit::error_due},
     client::requests::{ALL_METHODS, Action, Change, Scope},
     idempotency::{
         DurableStore, ListPosition, RequestFilter, RequestInfo, RequestPage, RequestQuery, RequestRow,
@@ -358,8 +358,8 @@ fn invalid(message: String) -> Status {
 
 /// Only the log gets the error of a database, which can name hosts. A slow list does not make the store count as unhealthy.
 fn store_failed(error: &StoreError, executed: Executed) -> Status {
-    if let Some(suppressed) = warning_due("failed operator", "") {
-        tracing::warn!(%error, suppressed, "cannot read or change the open requests for an operator");
+    if let Some(due) = error_due("failed operator", "", error) {
+        tracing::warn!(%error, suppressed = due.suppressed, "cannot read or change the open requests for an operator");
     }
     Status::new(
         Reason::StoreUnavailable,

@@ -12,7 +12,7 @@ use tokio::{
 
 use super::state::DurableCalls;
 use crate::{
-    base::{Status, lasting::LastingFault, log_limit::warning_due, task},
+    base::{Status, lasting::LastingFault, log_limit::error_due, task},
     call::{Context, DrainNotice, PeerInfo},
     codec::Codecs,
     descriptor::MethodLayout,
@@ -243,8 +243,8 @@ async fn postpone(calls: &DurableCalls, record: RecordId, request: &DurableReque
 
     if next.run_in.is_none() {
         tracing::error!(target: Steps::LOG_TARGET, method, caller, %request_id, error, "a durable request waits for an operator");
-    } else if let Some(suppressed) = warning_due("postponed request", method) {
-        tracing::warn!(target: Steps::LOG_TARGET, method, caller, %request_id, error, suppressed, "a durable request runs again later");
+    } else if let Some(due) = error_due("postponed request", method, error.unwrap_or_default()) {
+        tracing::warn!(target: Steps::LOG_TARGET, method, caller, %request_id, error, suppressed = due.suppressed, "a durable request runs again later");
     }
 
     // After an error, the request is due again after one lease.

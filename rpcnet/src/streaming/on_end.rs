@@ -1,4 +1,4 @@
-//! Reports a stream that ends before it is complete.
+//! Reports the end of a stream.
 
 use std::{
     pin::Pin,
@@ -11,27 +11,34 @@ use futures_core::Stream;
 use super::{ItemSource, PollFill, Streaming};
 use crate::{base::Status, wire::flow_control::ItemQueue};
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StreamEnd<'a> {
+    Complete,
+    Failed(&'a Status),
+    Dropped,
+}
+
 impl Streaming<Bytes> {
-    /// Calls `report` with the error of the stream, or with `None` if the stream is dropped before its end.
-    pub(crate) fn on_abort(self, report: impl FnOnce(Option<&Status>) + Send + Unpin + 'static) -> Self {
-        Self::from_source(OnAbort { items: self, report: Some(report) })
+    /// Calls `report` once, when the stream ends or is dropped.
+    pub(crate) fn on_end(self, report: impl FnOnce(StreamEnd<'_>) + Send + Unpin + 'static) -> Self {
+        Self::from_source(OnEnd { items: self, report: Some(report) })
     }
 }
 
-struct OnAbort<F: FnOnce(Option<&Status>)> {
+struct OnEnd<F: FnOnce(StreamEnd<'_>)> {
     items: Streaming<Bytes>,
     report: Option<F>,
 }
 
-impl<F: FnOnce(Option<&Status>)> OnAbort<F> {
+impl<F: FnOnce(StreamEnd<'_>)> OnEnd<F> {
     fn handle_end(&mut self, error: Option<&Status>) {
-        if let Some(report) = self.report.take().filter(|_| error.is_some()) {
-            report(error);
+        if let Some(report) = self.report.take() {
+            report(error.map_or(StreamEnd::Complete, StreamEnd::Failed));
         }
     }
 }
 
-impl<F: FnOnce(Option<&Status>) + Send + Unpin> ItemSource<Bytes> for OnAbort<F> {
+impl<F: FnOnce(StreamEnd<'_>) + Send + Unpin> ItemSource<Bytes> for OnEnd<F> {
     fn poll_item(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let item = ready!(Pin::new(&mut self.items).poll_next(cx));
         match &item {
@@ -64,10 +71,10 @@ impl<F: FnOnce(Option<&Status>) + Send + Unpin> ItemSource<Bytes> for OnAbort<F>
     }
 }
 
-impl<F: FnOnce(Option<&Status>)> Drop for OnAbort<F> {
+impl<F: FnOnce(StreamEnd<'_>)> Drop for OnEnd<F> {
     fn drop(&mut self) {
         if let Some(report) = self.report.take() {
-            report(None);
+            report(StreamEnd::Dropped);
         }
     }
 }

@@ -1,0 +1,75 @@
+//! Compares the texts of errors, which can contain ids and names.
+
+use super::MethodId;
+
+/// The number of words at the end of a text that are compared. The root cause is at the end.
+const WORDS_MAX: usize = 64;
+
+/// One text, or all texts that have some words in common.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Wording {
+    /// The hashes of the words that each text has, sorted.
+    common: Vec<MethodId>,
+    /// The most words without digits in a text.
+    plain_max: usize,
+    /// The most words with digits in a text.
+    numbers_max: usize,
+}
+
+impl Wording {
+    pub(super) fn of(text: &str) -> Self {
+        let words =
+            text.rsplit([' ', '\n', '"', '(', ')', ':', ',', '=', '/']).filter(|word| !word.is_empty());
+        let mut wording = Self { common: Vec::new(), plain_max: 0, numbers_max: 0 };
+
+        for word in words.take(WORDS_MAX) {
+            if word.bytes().any(|byte| byte.is_ascii_digit()) {
+                wording.numbers_max += 1;
+            } else {
+                wording.plain_max += 1;
+            }
+            wording.common.push(MethodId::from_name(word));
+        }
+
+        wording.common.sort_unstable();
+        wording.common.dedup();
+        wording
+    }
+
+    /// Returns whether each text of `other` is one of these. A longer text is not, because it can have a further cause.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        other.plain_max <= self.plain_max
+            && other.numbers_max <= self.numbers_max
+            && self.common.iter().all(|word| other.has(word))
+    }
+
+    /// Returns the wording that covers both.
+    pub(super) fn merge(&self, other: &Self) -> Self {
+        Self {
+            common: self.common.iter().copied().filter(|word| other.has(word)).collect(),
+            plain_max: self.plain_max.max(other.plain_max),
+            numbers_max: self.numbers_max.max(other.numbers_max),
+        }
+    }
+
+    /// Returns the wording of three similar texts if all differ in the same part, which is then an id or a name.
+    pub(super) fn of_series([first, second, third]: [&Self; 3]) -> Option<Self> {
+        let pairs = [first.merge(second), second.merge(third), third.merge(first)];
+        let all = pairs[0].merge(third);
+
+        (all.is_specific() && pairs.iter().all(|pair| pair.common == all.common)).then_some(all)
+    }
+
+    /// Returns whether the texts have at least half of their words in common. Words with digits need not match.
+    pub(super) fn is_specific(&self) -> bool {
+        2 * self.common.len() >= self.plain_max
+    }
+
+    pub(super) fn common_words(&self) -> usize {
+        self.common.len()
+    }
+
+    fn has(&self, word: &MethodId) -> bool {
+        self.common.binary_search(word).is_ok()
+    }
+}
