@@ -33,6 +33,7 @@ mod readiness;
 mod resume;
 mod routes;
 mod separate_builders;
+mod shop;
 mod shutdown;
 #[cfg(unix)]
 mod signals;
