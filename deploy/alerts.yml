@@ -84,14 +84,27 @@ groups:
         annotations:
           summary: The HTTP ports of {{ $labels.job }} reject over 6 requests per minute with status {{ $labels.status }}
 
+      # A method that is slow for most of the day is a long poll or the like.
       - alert: RpcNetSlowCalls
         expr: |
           histogram_quantile(0.99,
             sum by (job, rpc_method, le) (rate(rpc_server_call_duration_seconds_bucket{job=~"rpcnet.*"}[5m]))) > 5
+            unless quantile_over_time(0.5, job_method:rpc_server_slow_calls:ratio_rate5m[1d]) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: Over 1 % of the calls of {{ $labels.rpc_method }} take more than 5 s
+
+      # A subscription usually ends at its deadline, so only methods whose streams usually complete count.
+      - alert: RpcNetStreamsStuck
+        expr: |
+          sum by (job, rpc_method) (rate(rpc_server_stream_ends_total{job=~"rpcnet.*", end="deadline"}[5m]))
+            / sum by (job, rpc_method) (rate(rpc_server_stream_ends_total[5m])) > 0.05
+            and quantile_over_time(0.5, job_method:rpc_server_complete_streams:ratio_rate5m[1d]) > 0.95
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Over 5 % of the streams of {{ $labels.rpc_method }} reach their deadline, although they usually complete
 
       # The left side is also the signal for an autoscaler.
       - alert: RpcNetSaturated
@@ -166,3 +179,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The certificate {{ $labels.identity }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+
+  # The alerts take the median of a day as the usual state of a method. Times without calls do not count.
+  - name: rpcnet-usual
+    rules:
+      # Prometheus 3 writes the bound as `5.0`.
+      - record: job_method:rpc_server_slow_calls:ratio_rate5m
+        expr: |
+          1 - sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_bucket{job=~"rpcnet.*", le=~"5|5.0"}[5m]))
+            / (sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_bucket{le="+Inf"}[5m])) > 0)
+
+      - record: job_method:rpc_server_complete_streams:ratio_rate5m
+        expr: |
+          sum by (job, rpc_method) (rate(rpc_server_stream_ends_total{job=~"rpcnet.*", end="complete"}[5m]))
+            / (sum by (job, rpc_method) (rate(rpc_server_stream_ends_total[5m])) > 0)

@@ -30,6 +30,7 @@ ALERT_CASES = {
     "RpcNetUnknownMethods": ("rpc_server_call_duration_seconds_count", UNKNOWN_METHOD, "0+5x20", "0+7x20"),
     "RpcNetHttpRejections": ("rpc_http_rejected_requests_total", 'status="401"', "0+5x20", "0+7x20"),
     "RpcNetSlowCalls": ("rpc_server_call_duration_seconds_bucket", 'le="5"', "0+100x20", "0+98x20"),
+    "RpcNetStreamsStuck": ("rpc_server_stream_ends_total", 'end="deadline"', "0+4x20", "0x12 50+50x7"),
     "RpcNetSaturated": ("rpc_server_saturated_seconds_total", "", "0+25x20", "0+35x20"),
     "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
     "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
@@ -46,6 +47,7 @@ OTHER_SERIES = [
     ("cluster_members", 'state="alive", instance="other"', "2x20"),
     ("rpc_server_call_duration_seconds_count", 'rpc_status_code="OK"', "0+100x20"),
     ("rpc_client_call_duration_seconds_count", 'rpc_status_code="APP_ERROR"', "0+100x20"),
+    ("rpc_server_stream_ends_total", 'end="complete"', "0+100x20"),
     ("rpc_server_call_duration_seconds_bucket", 'le="10"', "0+100x20"),
     ("rpc_server_call_duration_seconds_bucket", 'le="+Inf"', "0+100x20"),
 ]
@@ -148,9 +150,10 @@ class Prometheus(unittest.TestCase):
 
     def test_alerts_use_existing_metrics_and_are_inactive_in_a_healthy_cluster(self):
         for rule in RULES:
-            for metric in re.findall(r"(\w+)[{\[]", rule["expr"]):
+            for metric in re.findall(r"([\w:]+)[{\[]", rule["expr"]):
                 # `compute` has no durable method. `durable/visibility.rs` of `rpcnet-app` finds these at a worker that has one.
-                if not metric.startswith("rpc_open_requests"):
+                # It has no streams either, unlike the shop of test_alerts.py.
+                if not metric.startswith("rpc_open_requests") and "stream" not in metric:
                     wait_for(metric, lambda: query(metric))
             wait_for(f"an inactive {rule['alert']}", lambda: not query(rule["expr"]))
 
