@@ -61,7 +61,7 @@ pub(super) async fn commit(
     match &result {
         Ok(()) => claimed.report(RequestOutcome::Responded(response)),
         Err(CommitError::RolledBack { .. }) => claimed.report(RequestOutcome::NotExecuted),
-        Err(error) if let Some(due) = rpcnet::workspace::error_due("failed commit", "", &error) => {
+        Err(error) if let Some(due) = rpcnet::workspace::error_due("failed commit", "", error) => {
             tracing::warn!(%error, suppressed = due.suppressed, "cannot commit a keyed call");
         }
         Err(_) => {}

@@ -48,7 +48,7 @@ impl HeldClaim {
                 Err(StoreError::Fenced) => {
                     return tracing::error!(id = %self.id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again, unless an operator has cancelled it");
                 }
-                Err(error) if let Some(due) = error_due("failed renewal", "", &error) => {
+                Err(error) if let Some(due) = error_due("failed renewal", "", error) => {
                     tracing::warn!(id = %self.id, %error, suppressed = due.suppressed, "cannot renew the claim of a running keyed call");
                 }
                 _ => {}

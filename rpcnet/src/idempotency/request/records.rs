@@ -275,7 +275,7 @@ impl Records {
 
     /// Logs and counts an error of the store that rejects a call, and returns the status for that call.
     pub(super) fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
-        if let Some(due) = error_due("failed look-up", "", &error) {
+        if let Some(due) = error_due("failed look-up", "", error) {
             tracing::warn!(%error, suppressed = due.suppressed, "keyed call rejected: cannot look up its record");
         }
         self.store_health.record_write(&Err(error.clone()));
