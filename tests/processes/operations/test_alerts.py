@@ -39,9 +39,9 @@ def format_values(values):
 
 class Alerts(unittest.TestCase):
     def assert_fired(self, alerts, minutes_before, change, minutes_after):
-        """Checks that exactly these alerts have fired at any time of a run."""
+        """Checks that exactly the alerts with these labels have fired at any time of a run."""
         end = f"{60 * (minutes_before + minutes_after) - 15}s"
-        expected = [{"labels": f'{{alertname="{alert}", rpc_method="{method}"}}', "value": 1} for alert, method in alerts]
+        expected = [{"labels": f"{{{labels}}}", "value": 1} for labels in alerts]
         fired = f'max by (alertname, rpc_method) (max_over_time(ALERTS{{alertstate="firing"}}[{end}]))'
         test = {
             "interval": "15s",
@@ -58,7 +58,9 @@ class Alerts(unittest.TestCase):
         self.assert_fired([], 17, "deploy:currency,shipping,payment,checkout,cache", 13)
 
     def test_a_method_that_becomes_slow_fires_an_alert_beside_the_long_polls(self):
-        self.assert_fired([("RpcNetSlowCalls", "Suggestions/products")], 14, "SlowHandler", 12)
+        # The slow calls also fill the slots of their method.
+        alerts = ['alertname="RpcNetSlowCalls", rpc_method="Suggestions/products"', 'alertname="RpcNetOverloaded"']
+        self.assert_fired(alerts, 14, "SlowHandler", 12)
 
     def test_a_stuck_download_fires_an_alert_beside_the_subscriptions(self):
-        self.assert_fired([("RpcNetStreamsStuck", "Tracking/labels")], 9, "StuckStream", 8)
+        self.assert_fired(['alertname="RpcNetStreamsStuck", rpc_method="Tracking/labels"'], 9, "StuckStream", 8)

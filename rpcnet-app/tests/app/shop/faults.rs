@@ -37,7 +37,7 @@ impl Fault {
         (Self::KilledWorker, &["node failed", "cache-2"]),
         (Self::StoreOutage, &["the request store is unhealthy"]),
         (Self::Overload, &["Suggestions/products", "RESOURCE_EXHAUSTED"]),
-        (Self::OtherVersion, &["Currency/convert", "INVALID_ARGUMENT"]),
+        (Self::OtherVersion, &["Currency/convert", "incompatible method"]),
         (Self::Surge, &["method=\"Payment/charge\"", "the card was declined", "surge="]),
         (Self::SlowHandler, &["used most of its timeout", "Suggestions/products"]),
         (Self::StuckRequest, &["a durable request has failed", "step=\"ship\""]),
