@@ -41,10 +41,32 @@ struct ClientCall {
     key: Key,
     name: MethodName,
     started_at: Instant,
-    /// The deadline of the handler that makes the call.
-    deadline: Option<std::time::Instant>,
-    /// The deadline of the call itself, if it has streams.
-    stream_deadline: Option<std::time::Instant>,
+    /// The time left of the handler that makes the call.
+    handler_timeout: Timeout,
+    /// That of the call itself, if it has streams.
+    stream_timeout: Timeout,
+}
+
+/// The seconds from the start of a call to a deadline. The future of each call has two, which together are as large as one `Instant`.
+#[derive(Debug, Clone, Copy)]
+struct Timeout(Option<f32>);
+
+impl Timeout {
+    #[inline]
+    fn new(started_at: Instant, deadline: Option<std::time::Instant>) -> Self {
+        Self(deadline.map(|deadline| (deadline - started_at.into_std()).as_secs_f32()))
+    }
+
+    fn is_used_up(self, started_at: Instant) -> bool {
+        self.0.map(Duration::from_secs_f32).is_some_and(|timeout| {
+            started_at.elapsed()
+                >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
+        })
+    }
+
+    fn outcome_of_drop(self, started_at: Instant) -> Outcome {
+        if self.is_used_up(started_at) { TIMED_OUT } else { CANCELLED }
+    }
 }
 
 impl CallTimer {
@@ -57,8 +79,13 @@ impl CallTimer {
             let key = Key { handler, ..Key::new(Side::Client, request.method) };
             let stream_deadline = if request.streaming { request.deadline(now.into_std()) } else { None };
 
-            let name = request.name.clone();
-            ClientCall { key, name, started_at: now, deadline: deadline.flatten(), stream_deadline }
+            ClientCall {
+                key,
+                name: request.name.clone(),
+                started_at: now,
+                handler_timeout: Timeout::new(now, deadline.flatten()),
+                stream_timeout: Timeout::new(now, stream_deadline),
+            }
         }))
     }
 
@@ -89,12 +116,12 @@ impl ClientCall {
     fn watch_stream(&self, response: &mut Response) {
         let key = Key { outcome: Outcome::StreamError, ..self.key };
         let (name, elapsed) = (self.name.clone(), self.started_at.elapsed());
-        let (started_at, deadline) = (self.started_at, self.stream_deadline);
+        let (started_at, timeout) = (self.started_at, self.stream_timeout);
 
         let report = move |end: StreamEnd<'_>| {
             let StreamEnd::Failed(status) = end else { return };
 
-            if is_stream_expiry(status, has_timed_out(started_at, deadline)) {
+            if is_stream_expiry(status, timeout.is_used_up(started_at)) {
                 errors::handle_received_expiry(&name, started_at.elapsed());
             } else if is_stream_failure(status) {
                 metrics::record(key, &name, || elapsed);
@@ -108,8 +135,8 @@ impl ClientCall {
 impl Drop for CallTimer {
     #[inline]
     fn drop(&mut self) {
-        if let Some(ClientCall { key, name, started_at, deadline, .. }) = &self.0 {
-            let outcome = outcome_of_drop(*started_at, *deadline);
+        if let Some(ClientCall { key, name, started_at, handler_timeout, .. }) = &self.0 {
+            let outcome = handler_timeout.outcome_of_drop(*started_at);
             metrics::record(Key { outcome, ..*key }, name, || started_at.elapsed());
         }
     }
@@ -172,11 +199,11 @@ impl ServedCall {
 
     fn watch_stream(&self, errors: Arc<MethodErrors>, response: &mut Response) {
         let key = self.key();
-        let (started_at, deadline) = (self.started_at, self.context.deadline());
+        let (started_at, timeout) = (self.started_at, self.timeout());
         let elapsed = started_at.elapsed();
 
         let report = move |end: StreamEnd<'_>| {
-            let is_at_deadline = || has_timed_out(started_at, deadline);
+            let is_at_deadline = || timeout.is_used_up(started_at);
             let outcome = match end {
                 StreamEnd::Complete => Outcome::StreamComplete,
                 StreamEnd::Dropped if is_at_deadline() => Outcome::StreamExpired,
@@ -203,10 +230,14 @@ impl ServedCall {
         Key::new(Side::Server, self.context.head().method)
     }
 
+    fn timeout(&self) -> Timeout {
+        Timeout::new(self.started_at, self.context.deadline())
+    }
+
     #[cold]
     fn handle_dropped(&self, errors: &MethodErrors) {
         let elapsed = self.started_at.elapsed();
-        let outcome = outcome_of_drop(self.started_at, self.context.deadline());
+        let outcome = self.timeout().outcome_of_drop(self.started_at);
         metrics::record(Key { outcome, ..self.key() }, &errors.method, || elapsed);
 
         // The duration of an upload depends on its client.
@@ -229,16 +260,4 @@ impl Drop for ServedCall {
 fn with_result(key: Key, result: Result<&Response, &Status>) -> Key {
     let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
     Key { method: key.method.filter(|_| !is_unknown), outcome: Outcome::of(result), ..key }
-}
-
-fn outcome_of_drop(started_at: Instant, deadline: Option<std::time::Instant>) -> Outcome {
-    if has_timed_out(started_at, deadline) { TIMED_OUT } else { CANCELLED }
-}
-
-fn has_timed_out(started_at: Instant, deadline: Option<std::time::Instant>) -> bool {
-    let timeout = deadline.map(|deadline| deadline - started_at.into_std());
-    timeout.is_some_and(|timeout| {
-        started_at.elapsed()
-            >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
-    })
 }

@@ -71,7 +71,10 @@ fn run(minutes_before: u32, change: &str, minutes_after: u32) -> [Vec<String>; 2
 
     let log = String::from_utf8(output.stdout).unwrap();
     let (before, after) = log.split_once(OPENED).unwrap().1.split_once(CHANGED).unwrap();
-    [before, after].map(|part| part.trim().lines().map(str::to_owned).collect())
+
+    // The test harness reports a long test.
+    let is_logged = |line: &&str| !line.starts_with("test shop::");
+    [before, after].map(|part| part.trim().lines().filter(is_logged).map(str::to_owned).collect())
 }
 
 #[test]
