@@ -28,11 +28,13 @@ mod orders;
 mod partitions;
 mod payments;
 mod platforms;
+mod quiet_log;
 mod quorum;
 mod readiness;
 mod resume;
 mod routes;
 mod separate_builders;
+mod shop;
 mod shutdown;
 #[cfg(unix)]
 mod signals;

@@ -8,12 +8,13 @@ use tokio::time::Instant;
 
 use super::{
     errors::{self, MethodErrors},
-    is_intermediate, is_stream_failure,
+    is_intermediate, is_stream_expiry, is_stream_failure,
     metrics::{self, Key, Outcome, Side},
 };
 use crate::{
-    base::{Code, Executed, Reason, Status},
+    base::{Code, Reason, Status},
     call::{Context, MethodName, Request, Response},
+    streaming::StreamEnd,
 };
 
 /// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
@@ -40,18 +41,51 @@ struct ClientCall {
     key: Key,
     name: MethodName,
     started_at: Instant,
-    /// The deadline of the handler that makes the call.
-    deadline: Option<std::time::Instant>,
+    /// The time left of the handler that makes the call.
+    handler_timeout: Timeout,
+    /// That of the call itself, if it has streams.
+    stream_timeout: Timeout,
+}
+
+/// The seconds from the start of a call to a deadline. The future of each call has two, which together are as large as one `Instant`.
+#[derive(Debug, Clone, Copy)]
+struct Timeout(Option<f32>);
+
+impl Timeout {
+    #[inline]
+    fn new(started_at: Instant, deadline: Option<std::time::Instant>) -> Self {
+        Self(deadline.map(|deadline| (deadline - started_at.into_std()).as_secs_f32()))
+    }
+
+    fn is_used_up(self, started_at: Instant) -> bool {
+        self.0.map(Duration::from_secs_f32).is_some_and(|timeout| {
+            started_at.elapsed()
+                >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
+        })
+    }
+
+    fn outcome_of_drop(self, started_at: Instant) -> Outcome {
+        if self.is_used_up(started_at) { TIMED_OUT } else { CANCELLED }
+    }
 }
 
 impl CallTimer {
     /// Starts to measure a call at the client. Clears [`Request::measure`], so that its attempts do not count as further calls.
+    /// The request should already have the default options of its invoker.
     #[inline]
     pub fn start(request: &mut Request, now: Instant) -> Self {
         Self(std::mem::take(&mut request.measure).then(|| {
             let (handler, deadline) = Context::current_call().unzip();
             let key = Key { handler, ..Key::new(Side::Client, request.method) };
-            ClientCall { key, name: request.name.clone(), started_at: now, deadline: deadline.flatten() }
+            let stream_deadline = if request.streaming { request.deadline(now.into_std()) } else { None };
+
+            ClientCall {
+                key,
+                name: request.name.clone(),
+                started_at: now,
+                handler_timeout: Timeout::new(now, deadline.flatten()),
+                stream_timeout: Timeout::new(now, stream_deadline),
+            }
         }))
     }
 
@@ -82,22 +116,27 @@ impl ClientCall {
     fn watch_stream(&self, response: &mut Response) {
         let key = Key { outcome: Outcome::StreamError, ..self.key };
         let (name, elapsed) = (self.name.clone(), self.started_at.elapsed());
+        let (started_at, timeout) = (self.started_at, self.stream_timeout);
 
-        let report = move |status: Option<&Status>| {
-            if let Some(status) = status.filter(|status| is_stream_failure(status)) {
+        let report = move |end: StreamEnd<'_>| {
+            let StreamEnd::Failed(status) = end else { return };
+
+            if is_stream_expiry(status, timeout.is_used_up(started_at)) {
+                errors::handle_received_expiry(&name, started_at.elapsed());
+            } else if is_stream_failure(status) {
                 metrics::record(key, &name, || elapsed);
                 errors::handle_received_stream(&name, status);
             }
         };
-        response.items = response.items.take().map(|items| items.on_abort(report));
+        response.items = response.items.take().map(|items| items.on_end(report));
     }
 }
 
 impl Drop for CallTimer {
     #[inline]
     fn drop(&mut self) {
-        if let Some(ClientCall { key, name, started_at, deadline }) = &self.0 {
-            let outcome = outcome_of_drop(*started_at, *deadline);
+        if let Some(ClientCall { key, name, started_at, handler_timeout, .. }) = &self.0 {
+            let outcome = handler_timeout.outcome_of_drop(*started_at);
             metrics::record(Key { outcome, ..*key }, name, || started_at.elapsed());
         }
     }
@@ -159,25 +198,31 @@ impl ServedCall {
     }
 
     fn watch_stream(&self, errors: Arc<MethodErrors>, response: &mut Response) {
-        let key = Key { outcome: Outcome::StreamError, ..self.key() };
-        let (started_at, deadline) = (self.started_at, self.context.deadline());
+        let key = self.key();
+        let (started_at, timeout) = (self.started_at, self.timeout());
         let elapsed = started_at.elapsed();
 
-        let report = move |status: Option<&Status>| {
-            let timeout = (outcome_of_drop(started_at, deadline) == TIMED_OUT).then(|| {
-                Status::new(
-                    Reason::DeadlineExceeded,
-                    Executed::Yes,
-                    "the deadline passed before the stream was complete",
-                )
-            });
+        let report = move |end: StreamEnd<'_>| {
+            let is_at_deadline = || timeout.is_used_up(started_at);
+            let outcome = match end {
+                StreamEnd::Complete => Outcome::StreamComplete,
+                StreamEnd::Dropped if is_at_deadline() => Outcome::StreamExpired,
+                StreamEnd::Failed(status) if is_stream_expiry(status, is_at_deadline()) => {
+                    Outcome::StreamExpired
+                }
+                StreamEnd::Failed(status) if is_stream_failure(status) => {
+                    errors.handle_stream_error(status);
+                    Outcome::StreamError
+                }
+                _ => return,
+            };
 
-            if let Some(status) = status.or(timeout.as_ref()).filter(|status| is_stream_failure(status)) {
-                metrics::record(key, &errors.method, || elapsed);
-                errors.handle_stream_error(status);
+            metrics::record(Key { outcome, ..key }, &errors.method, || elapsed);
+            if outcome == Outcome::StreamExpired {
+                errors.handle_stream_expiry(started_at.elapsed());
             }
         };
-        response.items = response.items.take().map(|items| items.on_abort(report));
+        response.items = response.items.take().map(|items| items.on_end(report));
     }
 
     #[inline]
@@ -185,10 +230,14 @@ impl ServedCall {
         Key::new(Side::Server, self.context.head().method)
     }
 
+    fn timeout(&self) -> Timeout {
+        Timeout::new(self.started_at, self.context.deadline())
+    }
+
     #[cold]
     fn handle_dropped(&self, errors: &MethodErrors) {
         let elapsed = self.started_at.elapsed();
-        let outcome = outcome_of_drop(self.started_at, self.context.deadline());
+        let outcome = self.timeout().outcome_of_drop(self.started_at);
         metrics::record(Key { outcome, ..self.key() }, &errors.method, || elapsed);
 
         // The duration of an upload depends on its client.
@@ -211,14 +260,4 @@ impl Drop for ServedCall {
 fn with_result(key: Key, result: Result<&Response, &Status>) -> Key {
     let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
     Key { method: key.method.filter(|_| !is_unknown), outcome: Outcome::of(result), ..key }
-}
-
-fn outcome_of_drop(started_at: Instant, deadline: Option<std::time::Instant>) -> Outcome {
-    let timeout = deadline.map(|deadline| deadline - started_at.into_std());
-    let has_timed_out = timeout.is_some_and(|timeout| {
-        started_at.elapsed()
-            >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
-    });
-
-    if has_timed_out { TIMED_OUT } else { CANCELLED }
 }
