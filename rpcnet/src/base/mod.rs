@@ -7,7 +7,7 @@
 //! | `method_id`, `metadata`, `on_behalf`, `queue_terms`, `resume_mark` | the head of a call: its method, its metadata, its caller, and its terms in a queue |
 //! | `trace_context`, `trace_state`, `otel` | the trace context |
 //! | `payload`, `write_batch`, `handover` | messages with attachments, the bytes of one write, and the messages of a handover |
-//! | `lasting`, `log_limit` | the log lines of a lasting fault, and the rate of warnings |
+//! | `lasting`, `error_kinds`, `wording`, `log_limit` | the log lines of a lasting or repeated fault, the groups of errors that share them, and those of the process |
 //! | `reserve`, `open_files` | the shares of callers in a limit, and of ports in the open files |
 //! | `task`, `background` | the label that a task has in test logs, and the runtime of shared clients |
 //! | `scheduling`, `trial`, `shard`, `watch` | tools for threads and tasks |

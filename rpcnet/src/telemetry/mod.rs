@@ -1,4 +1,7 @@
 //! Records the tracing span, the duration and the error of each call, for clients and servers.
+//!
+//! `call_end` sees the end of each call and stream, and passes it to `metrics` and to the log of `errors`. Layers and cluster clients
+//! create the `span`.
 
 pub(crate) mod call_end;
 pub(crate) mod errors;
