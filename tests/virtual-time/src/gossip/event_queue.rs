@@ -35,6 +35,8 @@ pub(crate) enum HostEvent {
         from_start_number: u32,
         id: u64,
         bytes: Vec<u8>,
+        /// A segment was lost, so the request arrives only if the host of its sender still runs.
+        needs_retransmission: bool,
     },
     Reply {
         id: u64,

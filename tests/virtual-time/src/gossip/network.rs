@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+/// The time after which TCP first repeats a lost segment.
+pub(crate) const FIRST_RETRANSMISSION: Duration = Duration::from_secs(1);
+
 /// The number of sides into which a network can split.
 pub(crate) const SIDES_MAX: usize = 4;
 
@@ -101,7 +104,7 @@ impl Network {
         let mut duration = Duration::ZERO;
         for _ in 0..round_trips {
             duration += Self::latency(rng) * 2;
-            let mut retransmission_timeout = Duration::from_secs(1);
+            let mut retransmission_timeout = FIRST_RETRANSMISSION;
             while rng.f64() >= round_trip_success {
                 duration += retransmission_timeout;
                 retransmission_timeout *= 2;

@@ -11,7 +11,7 @@ use super::exclusions::ExclusionTracker;
 use super::host::{Host, PENDING_EVENTS_MAX, ProcessState};
 use super::invariants::{InvariantChecker, KnownFault, Observation, ProcessActivity};
 use super::measurements::Measurements;
-use super::network::{Delivery, Network};
+use super::network::{Delivery, FIRST_RETRANSMISSION, Network};
 use super::partition_tracker::{PartitionReport, PartitionTracker};
 use super::protocol_core::{
     Action, MemberVersion, ProcessConfig, ProtocolCore, RequestFailure, ViewChange, ViewChangeKind,
@@ -272,7 +272,14 @@ impl<C: ProtocolCore> Simulation<C> {
                 self.refuse_connection(sender, id, duration / 2);
             }
             Some(duration) => {
-                let request = HostEvent::Request { from: node, from_start_number: sender.1, id, bytes };
+                let needs_retransmission = duration >= FIRST_RETRANSMISSION;
+                let request = HostEvent::Request {
+                    from: node,
+                    from_start_number: sender.1,
+                    id,
+                    bytes,
+                    needs_retransmission,
+                };
                 self.event_queue.push(self.now + duration, (target, start_number), request);
             }
         }
@@ -375,6 +382,12 @@ impl<C: ProtocolCore> Simulation<C> {
         if self.counts.events.is_multiple_of(1_024) {
             self.queued_events_peak = self.queued_events_peak.max(self.event_queue.len());
         }
+        if let HostEvent::Request { from, needs_retransmission: true, .. } = next.event
+            && self.hosts[from as usize].as_ref().is_some_and(|host| host.state == ProcessState::HostDown)
+        {
+            return;
+        }
+
         let Some(host) =
             self.hosts[next.node as usize].as_mut().filter(|host| host.start_number == next.start_number)
         else {
@@ -425,7 +438,7 @@ impl<C: ProtocolCore> Simulation<C> {
             HostEvent::Unreachable { addr } => {
                 self.handle_input(node, |core, now| core.handle_unreachable(now, addr));
             }
-            HostEvent::Request { from, from_start_number, id, bytes } => {
+            HostEvent::Request { from, from_start_number, id, bytes, .. } => {
                 let response =
                     self.handle_input(node, |core, now| core.handle_stream_request(now, &bytes)).flatten();
                 let size = response.as_ref().map_or(0, Vec::len);
