@@ -1,6 +1,7 @@
 //! Certificates that expire or are revoked, and roots that are removed.
 
 mod expiry;
+mod intermediate_roots;
 mod list_files;
 mod lists;
 mod open_connections;

@@ -1,13 +1,20 @@
 //! The revocation lists that a process applies: those of its files, and the earlier ones that these do not replace.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, OnceLock},
+};
 
+use parking_lot::Mutex;
 use rustls::{crypto::WebPkiSupportedAlgorithms, pki_types::SubjectPublicKeyInfoDer};
 
 use super::{pem::PemOrigin, problem::TlsProblem, revocation_list::RevocationList};
 
 /// The number of earlier lists that a process remembers. One list can stay unreadable for good, while other ones change each hour.
 const EARLIER_LISTS_MAX: usize = 32;
+
+/// The number of authorities of which a list remembers that they have only the name of its signer. Each new key adds one.
+const NON_SIGNERS_MAX: usize = 16;
 
 /// A list from a file, or the reason why it is unreadable.
 pub(super) type GivenList = (PemOrigin, Result<RevocationList, String>);
@@ -25,16 +32,30 @@ struct List {
     origin: PemOrigin,
     /// Unknown for the list of an intermediate authority until a chain has presented it.
     signer: OnceLock<Authority>,
+    /// The check of a signature hashes the whole list, which is too slow for each handshake.
+    non_signers: Mutex<VecDeque<Authority>>,
 }
 
 impl List {
-    fn is_from(&self, authority: &Authority, algorithms: WebPkiSupportedAlgorithms) -> bool {
-        let is_signer = self.content.issuer == authority.name
-            && (self.signer.get() == Some(authority)
-                || self.content.is_signed_by(&authority.key, algorithms));
+    fn new(content: RevocationList, origin: PemOrigin) -> Self {
+        Self { content, origin, signer: OnceLock::new(), non_signers: Mutex::default() }
+    }
 
+    fn is_from(&self, authority: &Authority, algorithms: WebPkiSupportedAlgorithms) -> bool {
+        if self.signer.get() == Some(authority) {
+            return true;
+        }
+        if self.content.issuer != authority.name || self.non_signers.lock().contains(authority) {
+            return false;
+        }
+
+        let is_signer = self.content.is_signed_by(&authority.key, algorithms);
         if is_signer {
             self.signer.get_or_init(|| authority.clone());
+        } else {
+            let mut non_signers = self.non_signers.lock();
+            non_signers.truncate(NON_SIGNERS_MAX - 1);
+            non_signers.push_front(authority.clone());
         }
         is_signer
     }
@@ -62,7 +83,7 @@ impl Lists {
         let (mut current, mut unreadable) = (Vec::new(), Vec::new());
         for (origin, list) in given {
             match list {
-                Ok(content) => current.push(Arc::new(List { content, origin, signer: OnceLock::new() })),
+                Ok(content) => current.push(Arc::new(List::new(content, origin))),
                 Err(cause) => unreadable.push(TlsProblem::unreadable_list(&origin, cause)),
             }
         }
@@ -74,7 +95,7 @@ impl Lists {
 
     /// Takes over the revocations of `previous` that the new files lack, except those of the `removed_roots`.
     pub(super) fn continue_from(&mut self, previous: &Self, removed_roots: &[Authority]) {
-        for signer in previous.applied().filter_map(|list| list.signer.get()) {
+        for signer in previous.applied().chain(&previous.removed).filter_map(|list| list.signer.get()) {
             self.find_lists_of(signer);
         }
 
@@ -94,18 +115,23 @@ impl Lists {
 
     /// Returns whether the current lists make an earlier one unnecessary.
     fn replace(&self, earlier: &List) -> bool {
+        let has_same_signer = |list: &&Arc<List>| match list.signer.get() {
+            Some(signer) => earlier.is_from(signer, self.algorithms),
+            None => earlier.signer.get().is_none(),
+        };
         let successors =
-            Vec::from_iter(self.namesakes(earlier).filter(|list| list.signer.get() == earlier.signer.get()));
-        let is_listed =
-            |serial: &Vec<u8>| successors.iter().any(|list| list.content.revoked.contains_key(serial));
+            Vec::from_iter(self.namesakes(earlier).filter(has_same_signer).map(|list| &list.content));
+
+        let is_listed = |serial: &Vec<u8>| successors.iter().any(|list| list.revoked.contains_key(serial));
         if earlier.content.revoked.keys().all(is_listed) {
             return true;
         }
 
         // An authority drops expired certificates from its later lists.
-        let has_later_edition = successors.iter().any(|list| list.content.follows(&earlier.content));
-        let was_mistake = earlier.signer.get().is_none() && successors.is_empty();
-        self.unreadable.is_empty() && (has_later_edition || was_mistake)
+        let is_later_edition = |list: &&RevocationList| {
+            list.follows(&earlier.content) && list.leaves_no_gap(&earlier.content, &successors)
+        };
+        self.unreadable.is_empty() && successors.iter().any(is_later_edition)
     }
 
     /// Returns the current lists whose issuer has the same name as that of `other`.
@@ -134,9 +160,22 @@ impl Lists {
             .any(|list| list.content.revoked.contains_key(serial) && list.is_from(authority, self.algorithms))
     }
 
-    /// Returns the known authorities that have signed a list.
-    pub(super) fn signers(&self) -> impl Iterator<Item = &Authority> {
-        self.applied().filter_map(|list| list.signer.get())
+    /// Returns the signer of each list with this issuer and this serial number, or `None` if it is unknown.
+    pub(super) fn signers_that_list(
+        &self,
+        issuer: &[u8],
+        serial: &[u8],
+    ) -> impl Iterator<Item = Option<&Authority>> {
+        self.applied()
+            .filter(move |list| list.content.issuer == issuer && list.content.revoked.contains_key(serial))
+            .map(|list| list.signer.get())
+    }
+
+    /// Returns the issuer of each list that has an entry.
+    pub(super) fn revoking_names(&self) -> impl Iterator<Item = &[u8]> {
+        self.applied()
+            .filter(|list| !list.content.revoked.is_empty())
+            .map(|list| list.content.issuer.as_slice())
     }
 
     pub(super) fn problems(&self) -> Vec<TlsProblem> {
@@ -147,5 +186,64 @@ impl Lists {
         problems.extend(self.kept.iter().map(|list| TlsProblem::outdated_list(&list.origin)));
         problems.extend(self.removed.iter().map(|list| TlsProblem::removed_list(&list.origin)));
         problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use rcgen::{
+        CertificateParams, CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair, PublicKeyData,
+    };
+    use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
+
+    use super::{super::Pem, *};
+
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+
+    /// Counts the signatures that it rejects.
+    #[derive(Debug)]
+    struct Rejecting;
+
+    impl SignatureVerificationAlgorithm for Rejecting {
+        fn verify_signature(&self, _: &[u8], _: &[u8], _: &[u8]) -> Result<(), InvalidSignature> {
+            CHECKS.fetch_add(1, Ordering::Relaxed);
+            Err(InvalidSignature)
+        }
+
+        fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+            alg_id::ECDSA_P256
+        }
+
+        fn signature_alg_id(&self) -> AlgorithmIdentifier {
+            alg_id::ECDSA_SHA256
+        }
+    }
+
+    #[test]
+    fn checks_a_wrong_signature_once_for_all_handshakes() {
+        let params = CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2020, 1, 1),
+            next_update: rcgen::date_time_ymd(2020, 1, 2),
+            crl_number: 1_u64.into(),
+            issuing_distribution_point: None,
+            revoked_certs: Vec::new(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let issuer = Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut list = RevocationList::parse(params.signed_by(&issuer).unwrap().der()).unwrap();
+        list.revoked.insert(vec![7], std::time::UNIX_EPOCH);
+
+        let key = KeyPair::generate().unwrap().subject_public_key_info().into();
+        let namesake = Authority { name: list.issuer.clone(), key };
+        let algorithms = WebPkiSupportedAlgorithms { all: &[&Rejecting], mapping: &[] };
+        let lists = Lists::new(vec![(Pem::from_bytes("").origin(), Ok(list))], &[], algorithms);
+
+        for _ in 0..3 {
+            lists.find_lists_of(&namesake);
+            assert!(!lists.revoke(&namesake, &[7]));
+        }
+        assert_eq!(CHECKS.load(Ordering::Relaxed), 1);
     }
 }

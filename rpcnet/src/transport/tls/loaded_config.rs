@@ -176,7 +176,7 @@ impl LoadedConfig {
     }
 
     pub(super) fn problems(&self) -> Vec<TlsProblem> {
-        let mut problems = self.trust.as_ref().map(|trust| trust.lists.problems()).unwrap_or_default();
+        let mut problems = self.trust.as_ref().map(|trust| trust.problems()).unwrap_or_default();
         if self.is_revoked {
             problems.push(TlsProblem::revoked(self.identity.as_ref()));
         }

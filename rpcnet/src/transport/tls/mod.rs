@@ -1,7 +1,7 @@
 //! TLS 1.3 with certificates that identify clients and servers.
 
-// `list_file` finds the revocation lists of a file, `lists` decides which of them apply, and `trust` checks chains. `problem` has their
-// faults for the log and for `rpcnet why`, and `distrust` ends the connections that are no longer accepted.
+// `list_file` finds the revocation lists of a file, `lists` decides which of them apply, `trust` checks chains, and `root_chains`
+// the roots. `problem` has their faults for the log and for `rpcnet why`, and `distrust` ends the connections that are no longer accepted.
 
 mod builder;
 pub(in crate::transport) mod certificate;
@@ -23,6 +23,7 @@ pub(in crate::transport) mod quic;
 mod reload;
 mod revocation;
 mod revocation_list;
+mod root_chains;
 mod signed;
 mod stream;
 #[cfg(all(test, feature = "development"))]

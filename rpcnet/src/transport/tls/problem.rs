@@ -70,10 +70,18 @@ impl TlsProblem {
         }
     }
 
+    pub(super) fn unchecked_issuer(roots: &PemOrigin) -> Self {
+        Self {
+            text: "may accept revoked certificates, because its roots lack the issuer of an intermediate authority among them",
+            fix: "add the missing issuers to the roots, or remove that authority and let its peers send their whole chain",
+            subject: Subject::File { file: roots.to_string() },
+        }
+    }
+
     pub(super) fn outdated_list(file: &PemOrigin) -> Self {
         Self {
             text: "applies revocations that its files no longer have, and loses them at a restart",
-            fix: "give it the newest revocation list of the authority again",
+            fix: "give it the newest revocation list of the authority again; if the revocations should end, restart it",
             subject: Subject::File { file: file.to_string() },
         }
     }

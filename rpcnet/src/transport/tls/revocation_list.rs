@@ -27,6 +27,9 @@ const CERTIFICATE_ISSUER: &[u8] = &[85, 29, 29];
 /// The encoded reason `removeFromCRL`, with which a delta list names a certificate that is no longer revoked.
 const NO_LONGER_REVOKED: &[u8] = &[10, 1, 8];
 
+/// The length and the bytes of the encoded number of a list, which have the order of its value.
+type Number = (usize, Vec<u8>);
+
 /// The serial numbers that an authority has revoked. For `rpcnet-cli`.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -36,10 +39,10 @@ pub struct RevocationList {
     pub(super) issuer: Vec<u8>,
     encoded: Vec<u8>,
     issued_at: Option<SystemTime>,
-    /// The length and the bytes of the encoded number, which have the order of its value.
-    number: Option<(usize, Vec<u8>)>,
+    number: Option<Number>,
     distribution_point: Option<Vec<u8>>,
-    is_delta: bool,
+    /// For a delta list, the number of the full list that it continues.
+    base: Option<Number>,
     has_foreign_entries: bool,
 }
 
@@ -79,9 +82,11 @@ impl RevocationList {
 
         if !fields.is_finished() {
             let extensions = read_extensions(&mut SliceReader::new(fields.decode::<AnyRef<'_>>()?.value())?)?;
-            list.number = extensions.get(LIST_NUMBER).map(|number| (number.len(), number.to_vec()));
+            let number =
+                |identifier: &[u8]| extensions.get(identifier).map(|number| (number.len(), number.to_vec()));
+            list.number = number(LIST_NUMBER);
             list.distribution_point = extensions.get(DISTRIBUTION_POINT).map(|point| point.to_vec());
-            list.is_delta = extensions.contains_key(DELTA_INDICATOR);
+            list.base = number(DELTA_INDICATOR);
         }
         Ok(list)
     }
@@ -121,14 +126,28 @@ impl RevocationList {
 
     /// Returns whether this list is a later edition of another one of its authority.
     pub(super) fn follows(&self, earlier: &Self) -> bool {
-        let has_same_scope =
-            self.distribution_point == earlier.distribution_point && self.is_delta == earlier.is_delta;
+        let has_same_scope = self.distribution_point == earlier.distribution_point
+            && self.base.is_some() == earlier.base.is_some();
 
-        // Two programs that sign for one authority have unrelated numbers, so the time must agree.
-        let by_number = self.number.as_ref().zip(earlier.number.as_ref()).map(|(own, other)| own.cmp(other));
-        let mut orders = [self.issued_at.cmp(&earlier.issued_at)].into_iter().chain(by_number);
+        // Two programs that sign for one authority have unrelated entries and numbers, or only one of them has numbers.
+        let has_same_source = self.number.is_some() == earlier.number.is_some();
+        let orders = [self.issued_at.cmp(&earlier.issued_at), self.number.cmp(&earlier.number)];
 
-        has_same_scope && orders.clone().all(|order| order.is_ge()) && orders.any(|order| order.is_gt())
+        has_same_scope
+            && has_same_source
+            && orders.iter().all(|order| order.is_ge())
+            && orders.iter().any(|order| order.is_gt())
+    }
+
+    /// A delta list omits the entries of its base. Returns whether that base is no later than that of `earlier`, or than a full list
+    /// among `present`.
+    pub(super) fn leaves_no_gap(&self, earlier: &Self, present: &[&Self]) -> bool {
+        let is_base = |list: &&Self| {
+            list.base.is_none()
+                && list.distribution_point == self.distribution_point
+                && list.number >= self.base
+        };
+        self.base <= earlier.base || present.iter().any(is_base)
     }
 }
 
@@ -204,12 +223,12 @@ mod tests {
         };
         let earlier = list(5, Some(5));
 
-        for later in [list(5, Some(6)), list(6, Some(5)), list(6, None)] {
+        for later in [list(5, Some(6)), list(6, Some(5))] {
             assert!(later.follows(&earlier), "{later:?}");
         }
-        let delta = RevocationList { is_delta: true, ..list(6, Some(6)) };
+        let delta = RevocationList { base: Some((1, vec![5])), ..list(6, Some(6)) };
         let shard = RevocationList { distribution_point: Some(vec![1]), ..list(6, Some(6)) };
-        for other in [list(5, Some(5)), list(4, Some(6)), list(6, Some(4)), delta, shard] {
+        for other in [list(5, Some(5)), list(4, Some(6)), list(6, Some(4)), list(6, None), delta, shard] {
             assert!(!other.follows(&earlier), "{other:?}");
         }
     }

@@ -14,7 +14,8 @@ use super::{
     error::TlsError,
     lists::{Authority, GivenList, Lists},
     pem::{PemOrigin, PemText},
-    signed::Signed,
+    problem::TlsProblem,
+    root_chains::RootChains,
 };
 
 /// The contents of the files from which a [`Trust`] is made.
@@ -48,9 +49,10 @@ pub(super) struct Trust {
     /// Whether one of the roots was created for development.
     pub(super) is_development: bool,
     pub(super) lists: Lists,
-    /// The certificates of `roots`, and their names and keys, each in the same order.
-    certificates: Vec<CertificateDer<'static>>,
-    authorities: Vec<Authority>,
+    /// Whether each of `roots` is revoked. Of two certificates with one name and key, only one may be.
+    revoked_roots: Vec<bool>,
+    self_issued: Vec<Authority>,
+    unchecked_issuer: Option<TlsProblem>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -72,11 +74,28 @@ impl Trust {
         let authorities = Vec::from_iter(roots.roots.iter().map(authority_of));
         let mut lists = Lists::new(files.given_lists(), &authorities, algorithms);
         if let Some(previous) = previous {
-            let removed_roots = previous.authorities.iter().filter(|root| !authorities.contains(root));
+            let removed_roots = previous.self_issued.iter().filter(|root| !authorities.contains(root));
             lists.continue_from(&previous.lists, &Vec::from_iter(removed_roots.cloned()));
         }
 
-        Ok(Self { roots: Arc::new(roots), is_development, lists, certificates, authorities, algorithms })
+        let chains = RootChains::new(&certificates, &authorities, algorithms);
+        Ok(Self {
+            roots: Arc::new(roots),
+            is_development,
+            revoked_roots: chains.revoked(&lists),
+            self_issued: chains.self_issued(),
+            unchecked_issuer: chains
+                .has_unchecked_issuer(&lists)
+                .then(|| TlsProblem::unchecked_issuer(&files.roots.origin)),
+            lists,
+            algorithms,
+        })
+    }
+
+    pub(super) fn problems(&self) -> Vec<TlsProblem> {
+        let mut problems = self.lists.problems();
+        problems.extend(self.unchecked_issuer.clone());
+        problems
     }
 
     /// Checks that a chain, which was valid at `time`, leads to a root without a revoked certificate.
@@ -125,36 +144,8 @@ impl Trust {
             is_revoked |= self.lists.revoke(&issuer, serial);
         }
 
-        // The roots can have two certificates with one name and key, of which only one is revoked.
         let root = self.roots.roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
-        is_revoked || root.is_some_and(|root| self.is_root_revoked(root))
-    }
-
-    /// A chain ends at the first authority that is in the roots. That can be an intermediate one, so the check continues above it.
-    fn is_root_revoked(&self, mut index: usize) -> bool {
-        // Authorities that have signed each other form a cycle.
-        for _ in 0..self.certificates.len() {
-            let (root, own) = (&self.certificates[index], &self.authorities[index]);
-            let (Ok(signed), Ok((serial, issuer))) =
-                (Signed::parse(root), certificate::serial_and_issuer(root))
-            else {
-                return false;
-            };
-
-            // A root cannot revoke itself: with OpenSSL, it can have the serial number of a certificate that it has issued.
-            let is_issuer = |other: &Authority| {
-                other != own
-                    && other.name == issuer
-                    && signed.is_signed_by(&other.key, self.algorithms).unwrap_or(true)
-            };
-            if self.lists.signers().any(|signer| self.lists.revoke(signer, serial) && is_issuer(signer)) {
-                return true;
-            }
-
-            let Some(parent) = self.authorities.iter().position(is_issuer) else { return false };
-            index = parent;
-        }
-        false
+        is_revoked || root.is_some_and(|root| self.revoked_roots[root])
     }
 }
 
