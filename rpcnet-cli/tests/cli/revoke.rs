@@ -154,8 +154,65 @@ async fn names_each_file_that_it_skips_and_fails_for_an_invalid_one() {
     secrets(folder, &["revoke", "caller", "."]).expect(0, &["foreign/ca.crt", "nested", "unreadable"]);
 
     fs::write(folder.join("foreign/ca.crt"), "").unwrap();
-    secrets(folder, &["revoke", "client", "."]).expect(2, &["foreign/ca.crt"]);
+    secrets(folder, &["revoke", "client", "."]).expect(0, &["foreign/ca.crt"]);
     assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, true]);
+
+    // A running process of this folder still has its previous roots.
+    fs::write(folder.join("client/ca.crt"), "").unwrap();
+    secrets(folder, &["revoke", "caller", "."]).expect(2, &["client/ca.crt"]);
+}
+
+#[test]
+fn an_invalid_security_file_is_an_error_only_if_its_folder_gets_no_list() {
+    let cluster = TestCluster::new();
+    let folder = cluster.secrets.path();
+    fs::create_dir(folder.join("notes")).unwrap();
+    for name in ["notes/security.toml", "worker/security.toml"] {
+        fs::write(folder.join(name), "[tls").unwrap();
+    }
+
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &["notes/security.toml", "worker/security.toml"]);
+    assert!(fs::read_to_string(folder.join("worker/ca.crt")).unwrap().contains("X509 CRL"));
+
+    fs::rename(folder.join("worker/ca.crt"), folder.join("worker/roots.pem")).unwrap();
+    secrets(folder, &["revoke", "client", "."]).expect(2, &["worker/security.toml"]);
+}
+
+#[tokio::test]
+async fn a_truncated_list_is_an_error_only_in_the_roots_of_a_process() {
+    let cluster = TestCluster::new();
+    let folder = cluster.secrets.path();
+    let truncate = |name| edit(folder.join(name), |text| text + "-----BEGIN X509 CRL-----\nAQ!");
+
+    truncate("ca.crt");
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &["no process can load"]);
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, false]);
+
+    truncate("worker/ca.crt");
+    secrets(folder, &["revoke", "client", "."]).expect(2, &["may lack the list", "worker/ca.crt"]);
+    secrets(folder, &["issue", ".", "--caller", "new"]).expect(0, &["no process can load"]);
+}
+
+#[test]
+fn prefers_a_file_without_lists_to_that_of_another_authority() {
+    let other = TestCluster::new();
+    secrets(other.secrets.path(), &["revoke", "caller", "."]).expect(0, &[]);
+    let text = fs::read(other.secrets.path().join("ca.crt")).unwrap();
+    let foreign = x509_parser::pem::Pem::iter_from_buffer(&text).last().unwrap().unwrap().contents;
+
+    for content in [Some("# none\n"), None] {
+        let cluster = TestCluster::new();
+        let folder = cluster.secrets.path();
+        let lists = "revocation_lists = ['corp.der', 'own.crl']\nservers";
+        edit(cluster.security_file("worker"), |text| text.replace("servers", lists));
+        fs::write(folder.join("worker/corp.der"), &foreign).unwrap();
+        if let Some(content) = content {
+            fs::write(folder.join("worker/own.crl"), content).unwrap();
+        }
+
+        secrets(folder, &["revoke", "caller", "."]).expect(0, &["worker/own.crl"]);
+        assert_eq!(fs::read(folder.join("worker/corp.der")).unwrap(), foreign);
+    }
 }
 
 #[test]

@@ -12,13 +12,16 @@ use std::{
 
 use rcgen::CertificateRevocationList;
 use rpcnet_cluster::Security;
+use x509_parser::parse_x509_certificate;
 
-use super::{Authority, has_public_key, read_pem, revoke::Revoked};
+use super::{Authority, has_public_key, intact_certificates, read_pem, revoke::Revoked};
 
 pub(super) struct ListFiles<'a> {
     authority: &'a Authority,
     /// The files that get the new list.
     targets: BTreeMap<PathBuf, Remainder>,
+    /// The targets that are the roots of a process, which ignores the list if their other text is invalid.
+    process_roots: BTreeSet<PathBuf>,
     /// The entries of the authority's lists in all files.
     pub(super) revoked: Revoked,
     /// The notes about folders and lists that stay as they are.
@@ -36,6 +39,13 @@ struct Remainder {
     was_der: bool,
 }
 
+impl Remainder {
+    fn has_only_comments(&self) -> bool {
+        let mut lines = self.bytes.split(|byte| b"\r\n".contains(byte));
+        lines.all(|line| matches!(line.trim_ascii(), [] | [b'#', ..]))
+    }
+}
+
 impl<'a> ListFiles<'a> {
     pub(super) fn find(authority: &'a Authority) -> rpcnet::Result<Self> {
         let folder = &authority.folder;
@@ -44,8 +54,9 @@ impl<'a> ListFiles<'a> {
         let mut paths = entries.map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
         paths.sort();
 
-        let (targets, revoked) = Default::default();
-        let mut files = Self { authority, targets, revoked, skipped: Vec::new(), invalid: Vec::new() };
+        let (targets, process_roots, revoked) = Default::default();
+        let mut files =
+            Self { authority, targets, process_roots, revoked, skipped: Vec::new(), invalid: Vec::new() };
 
         // `issue` copies this file, so it has the list in each layout.
         let own_roots = folder.join("ca.crt");
@@ -65,40 +76,74 @@ impl<'a> ListFiles<'a> {
 
     fn add_folder(&mut self, folder: &Path) -> rpcnet::Result<()> {
         let (security_file, default_roots) = (folder.join("security.toml"), folder.join("ca.crt"));
-        let (mut roots, mut lists) = (default_roots.clone(), Vec::new());
+        let (mut roots, mut lists, mut errors) = (default_roots.clone(), Vec::new(), Vec::new());
         if may_exist(&security_file) {
             match Security::trust_paths(&security_file) {
                 Ok(paths) => (roots, lists) = paths,
-                Err(error) => self.invalid.push(error.to_string()),
+                Err(error) => errors.push(error.to_string()),
             }
         }
 
         // The security file can name the roots by their path in a container. With cert-manager, only the container has them.
         let mut all_roots = BTreeSet::from([roots, default_roots]);
         all_roots.retain(|path| may_exist(path));
-        if all_roots.is_empty() && lists.is_empty() {
+        if all_roots.is_empty() && lists.is_empty() && errors.is_empty() {
             self.skipped.push(format!("skipped {}, which has no roots and names no lists", folder.display()));
         }
 
-        let mut trusts_authority = all_roots.is_empty();
+        let has_process = folder != self.authority.folder || may_exist(&security_file);
+        let mut gets_list = all_roots.is_empty() && !lists.is_empty();
         for path in all_roots {
-            let key = self.authority.issuer.key().public_key_raw();
-            if !read_pem(&path)?.roots()?.iter().any(|root| has_public_key(root, key)) {
-                self.skipped.push(format!("skipped {}, which does not have this authority", path.display()));
+            if !self.has_authority(&path, &mut errors)? {
                 continue;
             }
 
-            trusts_authority = true;
+            gets_list = true;
             let remainder = self.take_lists(&path)?;
             if lists.is_empty() {
+                self.process_roots.extend(has_process.then(|| path.clone()));
                 self.targets.insert(path, remainder);
             }
         }
 
-        if trusts_authority { self.add_one_of(lists) } else { Ok(()) }
+        // Invalid files do not show whether their process trusts the authority, but its certificate does.
+        if !gets_list && self.has_issued(&folder.join("tls.crt")) {
+            self.invalid.append(&mut errors);
+        }
+        self.skipped.extend(errors.iter().map(|error| format!("skipped an invalid file: {error}")));
+
+        if gets_list { self.add_one_of(lists) } else { Ok(()) }
     }
 
-    /// Selects the first file that has a list of the authority, or else the first one.
+    /// Returns whether a file of roots has the authority. If not, adds the reason to `errors` or to `skipped`.
+    fn has_authority(&mut self, path: &Path, errors: &mut Vec<String>) -> rpcnet::Result<bool> {
+        let (text, key) = (read_pem(path)?, self.authority.issuer.key().public_key_raw());
+
+        match text.roots() {
+            Ok(roots) if roots.iter().any(|root| has_public_key(root, key)) => return Ok(true),
+            Ok(_) => {
+                self.skipped.push(format!("skipped {}, which does not have this authority", path.display()))
+            }
+            Err(_) if intact_certificates(&text).any(|root| has_public_key(&root, key)) => return Ok(true),
+            // DER or UTF-16 can hide the authority.
+            Err(error) if str::from_utf8(text.bytes()).is_err() => return Err(error.into()),
+            Err(error) => errors.push(error.to_string()),
+        }
+        Ok(false)
+    }
+
+    fn has_issued(&self, path: &Path) -> bool {
+        let Ok(chain) = read_pem(path).and_then(|text| text.certificates()) else { return false };
+
+        match (parse_x509_certificate(&chain[0]), parse_x509_certificate(&self.authority.root)) {
+            (Ok((_, certificate)), Ok((_, root))) => {
+                certificate.verify_signature(Some(root.public_key())).is_ok()
+            }
+            _ => false,
+        }
+    }
+
+    /// Selects a file that has a list of the authority, or else one without lists, because another program can own the others.
     fn add_one_of(&mut self, lists: Vec<PathBuf>) -> rpcnet::Result<()> {
         let mut candidates = Vec::new();
         for path in lists {
@@ -106,7 +151,8 @@ impl<'a> ListFiles<'a> {
             candidates.push((path, remainder));
         }
 
-        self.targets.extend(candidates.into_iter().min_by_key(|(_, remainder)| !remainder.had_list));
+        let rank = |remainder: &Remainder| (!remainder.had_list, !remainder.has_only_comments());
+        self.targets.extend(candidates.into_iter().min_by_key(|(_, remainder)| rank(remainder)));
         Ok(())
     }
 
@@ -160,6 +206,10 @@ impl<'a> ListFiles<'a> {
                 Err(error) => self.invalid.push(format!("cannot write {}: {error}", path.display())),
             }
         }
+
+        let errors =
+            self.process_roots.iter().filter_map(|path| read_pem(path).and_then(|text| text.roots()).err());
+        self.invalid.extend(errors.map(|error| error.to_string()));
         Ok(changed)
     }
 }

@@ -196,13 +196,23 @@ impl Authority {
 
         let key = KeyPair::try_from(&read_pem(&folder.join("ca.key"))?.private_key()?)
             .map_err(|error| format!("{shown}/ca.key is not a key in PKCS #8: {error}"))?;
-        let root = read_pem(&folder.join("ca.crt"))?.roots()?.swap_remove(0);
+        let roots = read_pem(&folder.join("ca.crt"))?;
+        let root = match roots.roots() {
+            Ok(mut roots) => roots.swap_remove(0).to_vec(),
+            Err(error) => {
+                let Some(root) = intact_certificates(&roots).next() else { return Err(error.into()) };
+                output::note(format_args!(
+                    "no process can load a copy of {shown}/ca.crt, so repair it: {error}"
+                ));
+                root
+            }
+        };
         if !has_public_key(&root, key.public_key_raw()) {
             return Err(
                 format!("{shown}/ca.key does not match the first certificate in {shown}/ca.crt").into()
             );
         }
-        let issuer = Issuer::from_ca_cert_der(&root, key)
+        let issuer = Issuer::from_ca_cert_der(&root.as_slice().into(), key)
             .map_err(|error| format!("invalid {shown}/ca.crt: {error}"))?;
 
         let domain =
@@ -210,7 +220,7 @@ impl Authority {
         let domain =
             parse_name(domain.trim()).map_err(|advice| format!("invalid {shown}/{DOMAIN_FILE}: {advice}"))?;
 
-        Ok(Self { folder: folder.to_owned(), issuer, root: root.to_vec(), domain })
+        Ok(Self { folder: folder.to_owned(), issuer, root, domain })
     }
 
     fn issue(
@@ -261,6 +271,16 @@ impl Authority {
 /// Reads a file of certificates, keys or lists with the code of the processes.
 fn read_pem(path: &Path) -> Result<PemText, TlsError> {
     Pem::from_file(path).read()
+}
+
+/// Returns the certificates in DER of a file whose other text is invalid.
+fn intact_certificates(text: &PemText) -> impl Iterator<Item = Vec<u8>> {
+    let text = String::from_utf8_lossy(text.bytes());
+    let parse = |part: &str| {
+        let part = &part[part.rfind("-----BEGIN CERTIFICATE-----")?..];
+        Some(Pem::from_bytes(part).read().ok()?.certificates().ok()?[0].to_vec())
+    };
+    Vec::from_iter(text.split_inclusive("-----END CERTIFICATE-----").filter_map(parse)).into_iter()
 }
 
 /// Returns whether a certificate in DER is that of `key`. rcgen would sign with any key.
