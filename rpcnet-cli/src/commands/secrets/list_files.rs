@@ -122,7 +122,7 @@ impl<'a> ListFiles<'a> {
         match text.roots() {
             Ok(roots) if roots.iter().any(|root| has_public_key(root, key)) => return Ok(true),
             Ok(_) => {
-                self.skipped.push(format!("skipped {}, which does not have this authority", path.display()))
+                self.skipped.push(format!("skipped {}, which does not have this authority", path.display()));
             }
             Err(_) if intact_certificates(&text).any(|root| has_public_key(&root, key)) => return Ok(true),
             // DER or UTF-16 can hide the authority.
