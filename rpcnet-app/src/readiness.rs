@@ -4,7 +4,7 @@ use std::{convert::Infallible, fmt, future::poll_fn, task::Poll, time::Duration}
 
 use rpcnet::{
     transport::{BoxFuture, tls::Tls},
-    workspace::{warning_due, watch},
+    workspace::{error_due, watch},
 };
 use rpcnet_cluster::ClusterMembership;
 use tokio::time::{sleep, timeout};
@@ -197,11 +197,11 @@ impl Checks {
                 Ok(Ok(Err(error))) => error,
                 // The reason is public, so the message of the panic stays in the log.
                 Ok(Err(panic)) => {
-                    if let Some(suppressed) = warning_due("panicked check", name) {
+                    if let Some(due) = error_due("panicked check", name, &panic) {
                         tracing::error!(
                             check = name.as_str(),
                             panic,
-                            suppressed,
+                            suppressed = due.suppressed,
                             "a readiness check has panicked"
                         );
                     }

@@ -90,11 +90,12 @@ pub use crate::{
 };
 
 // Telemetry. `rpcnet-cluster` creates a span per call and per attempt, and reports the errors of a server in
-// the status of its node.
+// the status of its node. A stream that ends at its deadline is no failed attempt.
 pub use crate::telemetry::{
     errors::ErrorSample,
     metrics::STREAM_ERROR,
     span::{CallSpan, Destination},
+    timeout::Timeout,
 };
 
 // Logs. `rpcnet-cluster`, `rpcnet-http`, `rpcnet-postgres` and `rpcnet-app` limit repeated warnings by the

@@ -117,6 +117,7 @@ async fn a_rule_with_a_misspelled_caller_is_one_warning_for_many_calls() {
         &["spiffe://test/clients/1", "spiffe://test/client/*", "add its identity to the rule"],
     );
     assert_eq!(text.matches("an access rule rejected a call").count(), 1);
+    assert_contains(&text, &["count=1 suppressed=0"]);
 }
 
 #[tokio::test]

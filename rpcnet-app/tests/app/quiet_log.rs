@@ -54,6 +54,14 @@ trait Mailbox {
         Ok(items)
     }
 
+    /// Another subscription, because the tests share the metrics of the process.
+    #[rpc(read, timeout = "20s")]
+    async fn watch(&self) -> rpcnet::Result<Streaming<u8>> {
+        let (sender, items) = Streaming::channel(1);
+        tokio::spawn(async move { sender.closed().await });
+        Ok(items)
+    }
+
     #[rpc(read, timeout = "20s")]
     async fn search(&self) -> rpcnet::Result<Streaming<u8>> {
         let (sender, items) = Streaming::channel(1);
@@ -181,7 +189,7 @@ async fn subscriptions_eject_no_worker_and_are_no_finding_of_why() {
 
     tokio::spawn(async move {
         loop {
-            let mut items = mailbox.follow(0).await.unwrap();
+            let mut items = mailbox.watch().await.unwrap();
             tokio::spawn(async move { items.next().await });
             sleep(SECOND / 10).await;
         }
@@ -189,8 +197,8 @@ async fn subscriptions_eject_no_worker_and_are_no_finding_of_why() {
     sleep(120 * SECOND).await;
 
     assert_eq!(log.lines_with("ejected"), [""; 0]);
-    let answer = operator.why("Mailbox/follow").await;
-    assert!(!answer.contains("calls to Mailbox/follow"), "{answer}");
+    let answer = operator.why("Mailbox/watch").await;
+    assert!(!answer.contains("calls to Mailbox/watch"), "{answer}");
 }
 
 #[tokio::test(start_paused = true)]

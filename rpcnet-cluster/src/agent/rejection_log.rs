@@ -48,6 +48,6 @@ impl RejectionLog {
     }
 
     fn line_due(&self, cause: Cause) -> Option<u64> {
-        self.0.lock().add(Instant::now().into_std(), cause, "", "").map(|due| due.suppressed)
+        self.0.lock().add_kind(Instant::now().into_std(), cause).map(|due| due.suppressed)
     }
 }

@@ -63,6 +63,8 @@ pub(super) struct AttemptRecorder {
     ticket: Ticket,
     is_hedged: bool,
     is_parallel: bool,
+    /// Whether the response stream has ended at the deadline of its call.
+    has_expired: bool,
     /// The start of the attempt, and later the end of its request stream.
     measured_from: Instant,
     stage: Stage,
@@ -111,6 +113,7 @@ impl AttemptRecorder {
             ticket,
             is_hedged: routing.is_hedged,
             is_parallel: routing.is_parallel,
+            has_expired: false,
             measured_from: now,
             stage,
         }
@@ -158,8 +161,14 @@ impl AttemptRecorder {
         self.stage = Stage::Ended;
     }
 
+    /// Records the error that has ended the response stream.
+    pub(super) fn handle_stream_error(&mut self, status: &Status, has_expired: bool) {
+        self.has_expired = has_expired;
+        self.handle_failed(status, Verdict::of_stream_end(status));
+    }
+
     /// Records the failure of the call or of its response stream.
-    pub(super) fn handle_failed(&mut self, status: &Status, verdict: Verdict) {
+    fn handle_failed(&mut self, status: &Status, verdict: Verdict) {
         let outcome = if verdict.cost == Cost::AtCapacity {
             // The calls that fill the connection count already. Thousands of such errors would keep calls away long after them.
             Some(AttemptOutcome::Ignored)
@@ -213,8 +222,7 @@ impl AttemptRecorder {
         }
 
         // The deadline is the usual end of a subscription. The health still compares it, and so finds a worker whose streams alone hang.
-        let has_expired = ending == Ending::TimedOut && self.stage == Stage::Receiving;
-        if !has_expired && !matches!(ending, Ending::Succeeded | Ending::Cancelled | Ending::Full) {
+        if !self.has_expired && !matches!(ending, Ending::Succeeded | Ending::Cancelled | Ending::Full) {
             self.endpoint().load().count_failed_attempt();
             self.endpoint().sample_call_error(|| error().1);
         }

@@ -3,7 +3,10 @@
 //! The caller names the *kind* of an error, such as the variant of its type. Within a kind, each text is a [`RepeatedFault`] of its own,
 //! because an `AppError` has only its text. Texts that differ only in an id or a name share one.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use super::{
     lasting::{Due, REMINDER_INTERVAL, RepeatedFault},
@@ -16,17 +19,32 @@ const ENTRIES_MAX: usize = 64;
 /// The maximum number of wordings per kind. Its further texts share one entry.
 const WORDINGS_MAX: usize = 8;
 
-/// The time between two new entries in a full table.
+/// The time in which a full table admits one error with a known cause, and [`NEW_CAUSES_MAX`] others.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A peer can also select a part of a text.
+const NEW_CAUSES_MAX: usize = 8;
+
+/// The maximum number of causes that a full table remembers.
+const KNOWN_CAUSES_MAX: usize = 1024;
 
 /// The errors of one source, such as a method.
 #[derive(Debug)]
 pub struct ErrorKinds<K> {
     /// The entry of the last error is the last one.
     entries: Vec<Entry<K>>,
-    evicted_at: Option<Instant>,
-    /// The suppressed errors that have no entry. The next line counts them.
-    unassigned: u64,
+    evictions: Evictions,
+}
+
+/// Selects the errors that get an entry in a full table. New causes have their own share, so that many hosts with one cause cannot
+/// hide them.
+#[derive(Debug, Default)]
+struct Evictions {
+    interval_started_at: Option<Instant>,
+    has_admitted_known: bool,
+    admitted_new: usize,
+    /// The last occurrence of each cause that has had a line.
+    known: BTreeMap<u64, Instant>,
 }
 
 #[derive(Debug)]
@@ -42,23 +60,23 @@ pub(crate) struct Entry<K> {
 
 impl<K> Default for ErrorKinds<K> {
     fn default() -> Self {
-        Self { entries: Vec::new(), evicted_at: None, unassigned: 0 }
+        Self { entries: Vec::new(), evictions: Evictions::default() }
     }
 }
 
 impl<K: PartialEq> ErrorKinds<K> {
-    /// Records an error, and returns `Some` if it must be logged. `compared` is the part of `text` that distinguishes two errors of a kind.
-    pub fn add(&mut self, now: Instant, kind: K, compared: &str, text: &str) -> Option<Due> {
-        let wording = Wording::of(compared);
-        let Some(index) = self.find(&kind, &wording).or_else(|| self.insert(now, kind, &wording)) else {
-            self.unassigned += 1;
-            return None;
-        };
+    /// Records an error without a text, and returns `Some` if it must be logged.
+    pub fn add_kind(&mut self, now: Instant, kind: K) -> Option<Due> {
+        self.add(now, kind, Wording::of(""), "")
+    }
+
+    /// Records an error, and returns `Some` if it must be logged. `wording` is that of the part of `text` that distinguishes two errors
+    /// of a kind. Compute it before you take a lock.
+    pub(crate) fn add(&mut self, now: Instant, kind: K, wording: Wording, text: &str) -> Option<Due> {
+        let index = self.find(&kind, &wording).or_else(|| self.insert(now, kind, &wording))?;
 
         self.entries[index..].rotate_left(1);
-        let mut due = self.entries.last_mut()?.add(now, wording, text)?;
-        due.suppressed += std::mem::take(&mut self.unassigned);
-        Some(due)
+        self.entries.last_mut()?.add(now, wording, text)
     }
 
     /// Returns the entries, that of the last error first.
@@ -74,22 +92,29 @@ impl<K: PartialEq> ErrorKinds<K> {
 
     /// Returns the position of the entry for a new text, or `None` if the table is full.
     fn insert(&mut self, now: Instant, kind: K, text: &Wording) -> Option<usize> {
-        self.remove(|entry| entry.kind == kind && entry.fault.has_ended(now));
+        // The count of a removed entry is lost, unless the new one covers its texts. On any other line, it would mislead.
+        self.entries.retain(|entry| entry.kind != kind || !entry.fault.has_ended(now));
+        let mut suppressed = 0;
 
         let wording = self.generalize(&kind, text);
         if let Some(wording) = &wording {
             let is_covered = |entry: &Entry<K>| entry.wording.as_ref().is_some_and(|own| wording.covers(own));
-            self.remove(|entry| entry.kind == kind && is_covered(entry));
+            let covered = self.entries.extract_if(.., |entry| entry.kind == kind && is_covered(entry));
+            suppressed = covered.map(|mut entry| entry.fault.take_suppressed()).sum();
         } else if let Some(rest) =
             self.entries.iter().position(|entry| entry.kind == kind && entry.wording.is_none())
         {
             return Some(rest);
         }
 
-        if self.entries.len() >= ENTRIES_MAX && !self.evict_oldest(now) {
-            return None;
+        if self.entries.len() >= ENTRIES_MAX {
+            if !self.entries[0].fault.has_ended(now) && !self.evictions.admit(now, text.cause()) {
+                return None;
+            }
+            self.entries.remove(0);
         }
-        let (fault, recent) = (RepeatedFault::new(now), (now, text.clone()));
+
+        let (fault, recent) = (RepeatedFault::new(now).with_suppressed(suppressed), (now, text.clone()));
         self.entries.push(Entry { kind, last_text: String::new(), fault, wording, recent });
         Some(self.entries.len() - 1)
     }
@@ -118,24 +143,31 @@ impl<K: PartialEq> ErrorKinds<K> {
         let entries = self.entries.iter().enumerate().filter(move |(_, entry)| entry.kind == *kind);
         entries.filter_map(|(index, entry)| Some((index, entry.wording.as_ref()?)))
     }
+}
 
-    /// Returns whether it has made room. If a scan from many hosts fills the table, new errors are still logged, but only a few.
-    fn evict_oldest(&mut self, now: Instant) -> bool {
-        if !self.entries[0].fault.has_ended(now) {
-            if self.evicted_at.is_some_and(|evicted_at| now - evicted_at < EVICTION_INTERVAL) {
-                return false;
-            }
-            self.evicted_at = Some(now);
+impl Evictions {
+    fn admit(&mut self, now: Instant, cause: u64) -> bool {
+        if self.interval_started_at.is_none_or(|started_at| now - started_at >= EVICTION_INTERVAL) {
+            self.interval_started_at = Some(now);
+            self.has_admitted_known = false;
+            self.admitted_new = 0;
+            self.known.retain(|_, last_at| now - *last_at < REMINDER_INTERVAL);
         }
 
-        self.unassigned += self.entries.remove(0).fault.take_suppressed();
+        if let Some(last_at) = self.known.get_mut(&cause) {
+            *last_at = now;
+            return !std::mem::replace(&mut self.has_admitted_known, true);
+        }
+        if self.admitted_new >= NEW_CAUSES_MAX {
+            return false;
+        }
+
+        if self.known.len() >= KNOWN_CAUSES_MAX {
+            self.known.pop_first();
+        }
+        self.known.insert(cause, now);
+        self.admitted_new += 1;
         true
-    }
-
-    fn remove(&mut self, condition: impl Fn(&Entry<K>) -> bool) {
-        for mut entry in self.entries.extract_if(.., |entry| condition(entry)) {
-            self.unassigned += entry.fault.take_suppressed();
-        }
     }
 }
 
@@ -172,7 +204,7 @@ mod tests {
 
         fn add_kind(&mut self, kind: u64, text: &str) -> Option<u64> {
             self.now += Duration::from_secs(1);
-            self.kinds.add(self.now, kind, text, text).map(|due| due.suppressed)
+            self.kinds.add(self.now, kind, Wording::of(text), text).map(|due| due.suppressed)
         }
 
         fn add(&mut self, text: &str) -> Option<u64> {
@@ -249,18 +281,59 @@ mod tests {
     #[test]
     fn the_lines_count_each_error() {
         let mut log = TestLog::new();
-        let lines = (0..5_000).filter_map(|n| log.add_kind(n % 100, &format!("order {} is gone", n / 300)));
+        let lines = (0..5_000).filter_map(|n| log.add(&format!("order {} is gone", n / 3)));
         let logged: u64 = lines.map(|suppressed| 1 + suppressed).sum();
 
         let pending: u64 = log.kinds.entries().map(|entry| entry.fault.take_suppressed()).sum();
-        assert_eq!(logged + pending + log.kinds.unassigned, 5_000);
+        assert_eq!(logged + pending, 5_000);
     }
 
     #[test]
-    fn a_full_table_admits_a_new_kind_per_interval() {
+    fn a_line_does_not_count_another_error() {
+        let mut log = TestLog::new();
+        log.add_hour(|_| "sold out".to_owned());
+
+        log.now += 2 * REMINDER_INTERVAL;
+        assert_eq!(log.add("deadlock"), Some(0));
+    }
+
+    #[test]
+    fn a_full_table_admits_a_known_cause_once_per_interval() {
         let mut log = TestLog::new();
 
+        // The first one is new to the full table.
         let lines = (0..1_064).filter_map(|kind| log.add_kind(kind, "")).count();
-        assert_eq!((lines, log.kinds.entries.len()), (ENTRIES_MAX + 100, ENTRIES_MAX));
+        assert_eq!((lines, log.kinds.entries.len()), (ENTRIES_MAX + 1 + 100, ENTRIES_MAX));
+    }
+
+    #[test]
+    fn errors_in_rotation_hide_no_new_cause() {
+        let texts: [fn(usize) -> String; 2] =
+            [|number| format!("bad record from port {number}"), |number| name(number % 100)];
+        for text in texts {
+            let mut log = TestLog::new();
+            for number in 0..3_600 {
+                log.add_kind(number as u64 % 100, &text(number));
+                if number > 600 && number % 97 == 0 {
+                    assert_eq!(
+                        log.add_kind(number as u64, &format!("unknown issuer {}", name(number))),
+                        Some(0)
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn endless_new_causes_have_a_limited_rate_and_memory() {
+        let (mut kinds, start) = (ErrorKinds::default(), Instant::now());
+        let mut add = |number: usize| {
+            let now = start + Duration::from_millis(100 * number as u64);
+            kinds.add(now, number, Wording::of(&name(number)), "")
+        };
+
+        let lines = (0..ENTRIES_MAX + 20_000).filter_map(&mut add).count();
+        assert_eq!(lines, ENTRIES_MAX + 200 * NEW_CAUSES_MAX);
+        assert!(kinds.evictions.known.len() <= KNOWN_CAUSES_MAX);
     }
 }

@@ -92,6 +92,8 @@ pub struct Due {
     pub suppressed: u64,
     /// The description of a rise in frequency.
     pub surge: Option<String>,
+    /// The end of the message, so that a surge does not look like a reminder. Empty without a surge.
+    pub note: &'static str,
 }
 
 /// The occurrences of a fault per minute.
@@ -110,6 +112,11 @@ impl RepeatedFault {
         Self { last_at: now, logged_at: now, step: 0, occurrences: 0, suppressed: 0, rate: Rate::new(now) }
     }
 
+    /// Continues the count of faults that this one replaces.
+    pub(crate) fn with_suppressed(self, suppressed: u64) -> Self {
+        Self { suppressed, ..self }
+    }
+
     pub(crate) fn handle_occurrence(&mut self, now: Instant) -> Option<Due> {
         if self.has_ended(now) {
             *self = Self { suppressed: self.suppressed, occurrences: self.occurrences, ..Self::new(now) };
@@ -126,7 +133,8 @@ impl RepeatedFault {
         self.logged_at = now;
         self.step = (self.step + 1).min(BACKOFF.len() - 1);
         self.rate.quietest = self.rate.previous;
-        Some(Due { suppressed: self.take_suppressed(), surge })
+        let note = if surge.is_some() { " (surge: much more often than before)" } else { "" };
+        Some(Due { suppressed: self.take_suppressed(), surge, note })
     }
 
     /// Returns whether the next occurrence would be a new fault.

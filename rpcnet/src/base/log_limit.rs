@@ -4,19 +4,33 @@ use std::{
     collections::BTreeMap,
     fmt::Display,
     sync::{Arc, Weak},
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 
-use super::{MethodId, error_kinds::ErrorKinds, error_text::shorten, lasting::Due, task};
+use super::{MethodId, error_kinds::ErrorKinds, error_text::shorten, lasting::Due, task, wording::Wording};
 
-/// The lines of each event, by the hash of their subject.
-type Events = BTreeMap<&'static str, ErrorKinds<MethodId>>;
+/// The time in which two parts of a process report the same finding.
+const DUPLICATE_INTERVAL: Duration = Duration::from_secs(10);
 
-static OF_PROCESS: Mutex<Events> = Mutex::new(BTreeMap::new());
+/// The recent lines of a process. Subjects are hashes.
+struct Lines {
+    repeated: BTreeMap<&'static str, ErrorKinds<MethodId>>,
+    /// See [`is_duplicate`].
+    findings: BTreeMap<(&'static str, MethodId), Instant>,
+}
+
+impl Lines {
+    const fn new() -> Self {
+        Self { repeated: BTreeMap::new(), findings: BTreeMap::new() }
+    }
+}
+
+static OF_PROCESS: Mutex<Lines> = Mutex::new(Lines::new());
 
 /// Each app of a test cluster stands for a process, and has the clock of its test.
-static OF_TEST_APPS: Mutex<Vec<(Weak<str>, Events)>> = Mutex::new(Vec::new());
+static OF_TEST_APPS: Mutex<Vec<(Weak<str>, Lines)>> = Mutex::new(Vec::new());
 
 /// Returns `Some` if this process may log `event` about `subject`, and assumes that it then does. The number is that of the
 /// suppressed lines since the last one.
@@ -26,26 +40,54 @@ pub fn warning_due(event: &'static str, subject: &str) -> Option<u64> {
 
 /// Like [`warning_due`], for a line with an error. Another error is logged at once.
 pub fn error_due(event: &'static str, subject: &str, error: impl Display) -> Option<Due> {
-    let (subject, text) = (MethodId::from_name(subject), shorten(error));
-    let add = |events: &mut Events, now| events.entry(event).or_default().add(now, subject, &text, "");
+    let text = shorten(error);
+    // Without an error, the subject is the cause that a full table compares.
+    let wording = Wording::of(if text.is_empty() { subject } else { &text });
+    let subject = MethodId::from_name(subject);
 
-    let Some(label) = task::label() else { return add(&mut OF_PROCESS.lock(), std::time::Instant::now()) };
+    with_lines(|lines, now| lines.repeated.entry(event).or_default().add(now, subject, wording, ""))
+}
+
+/// Returns whether another part of this process has just logged this finding. If not, it assumes that the caller does. It does not back
+/// off, so the caller must limit its own lines, and no peer may select `subject`.
+pub(crate) fn is_duplicate(event: &'static str, subject: &str) -> bool {
+    let finding = (event, MethodId::from_name(subject));
+
+    with_lines(|lines, now| {
+        lines.findings.retain(|_, logged_at| now - *logged_at < DUPLICATE_INTERVAL);
+        let is_duplicate = lines.findings.contains_key(&finding);
+        lines.findings.entry(finding).or_insert(now);
+        is_duplicate
+    })
+}
+
+fn with_lines<T>(update: impl FnOnce(&mut Lines, Instant) -> T) -> T {
+    let Some(label) = task::label() else { return update(&mut OF_PROCESS.lock(), Instant::now()) };
     let label = Arc::downgrade(&label);
 
     let mut apps = OF_TEST_APPS.lock();
     apps.retain(|(label, _)| label.strong_count() > 0);
     let index = apps.iter().position(|(other, _)| other.ptr_eq(&label)).unwrap_or_else(|| {
-        apps.push((label, Events::new()));
+        apps.push((label, Lines::new()));
         apps.len() - 1
     });
-    add(&mut apps[index].1, tokio::time::Instant::now().into_std())
+    update(&mut apps[index].1, tokio::time::Instant::now().into_std())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_finding_is_a_duplicate_only_for_seconds_however_often_it_returns() {
+        let deployments = async {
+            for _ in 0..10 {
+                assert_eq!(["a", "a", "b"].map(|file| is_duplicate("test", file)), [false, true, false]);
+                tokio::time::sleep(DUPLICATE_INTERVAL).await;
+            }
+        };
+        task::with_label("web".into(), deployments).await;
+    }
 
     #[tokio::test(start_paused = true)]
     async fn each_app_counts_its_own_lines_per_subject_and_error() {

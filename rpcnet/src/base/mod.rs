@@ -45,7 +45,7 @@ mod trace_context;
 pub(crate) mod trace_state;
 pub(crate) mod trial;
 pub mod watch;
-mod wording;
+pub(crate) mod wording;
 mod write_batch;
 
 pub use self::{

@@ -1,5 +1,7 @@
 //! Compares the texts of errors, which can contain ids and names.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use super::MethodId;
 
 /// The number of words at the end of a text that are compared. The root cause is at the end.
@@ -7,30 +9,35 @@ const WORDS_MAX: usize = 64;
 
 /// One text, or all texts that have some words in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wording {
+pub(crate) struct Wording {
     /// The hashes of the words that each text has, sorted.
     common: Vec<MethodId>,
     /// The most words without digits in a text.
     plain_max: usize,
     /// The most words with digits in a text.
     numbers_max: usize,
+    /// The hash of the words without digits in the first text.
+    cause: u64,
 }
 
 impl Wording {
-    pub(super) fn of(text: &str) -> Self {
+    pub(crate) fn of(text: &str) -> Self {
         let words =
             text.rsplit([' ', '\n', '"', '(', ')', ':', ',', '=', '/']).filter(|word| !word.is_empty());
-        let mut wording = Self { common: Vec::new(), plain_max: 0, numbers_max: 0 };
+        let mut wording = Self { common: Vec::new(), plain_max: 0, numbers_max: 0, cause: 0 };
+        let mut cause = DefaultHasher::new();
 
         for word in words.take(WORDS_MAX) {
             if word.bytes().any(|byte| byte.is_ascii_digit()) {
                 wording.numbers_max += 1;
             } else {
                 wording.plain_max += 1;
+                word.hash(&mut cause);
             }
             wording.common.push(MethodId::from_name(word));
         }
 
+        wording.cause = cause.finish();
         wording.common.sort_unstable();
         wording.common.dedup();
         wording
@@ -49,6 +56,7 @@ impl Wording {
             common: self.common.iter().copied().filter(|word| other.has(word)).collect(),
             plain_max: self.plain_max.max(other.plain_max),
             numbers_max: self.numbers_max.max(other.numbers_max),
+            cause: self.cause,
         }
     }
 
@@ -67,6 +75,10 @@ impl Wording {
 
     pub(super) fn common_words(&self) -> usize {
         self.common.len()
+    }
+
+    pub(super) fn cause(&self) -> u64 {
+        self.cause
     }
 
     fn has(&self, word: &MethodId) -> bool {

@@ -169,12 +169,13 @@ where
         };
         let span = call.span().clone();
         let method = request.method_name();
+        let started_at = tokio::time::Instant::now();
         let mut outcome = SpanOutcome { call, tracker };
         let response = span.in_scope(|| self.inner.call(request));
         let traced = async move {
             let mut result = response.await.map_err(|error| outcome.tracker.status_from_error(error));
             outcome.call.finish(result.as_ref());
-            outcome.call.watch_stream(&method, &mut result);
+            outcome.call.watch_stream(&method, started_at, &mut result);
             result
         };
         Box::pin(traced.instrument(span))

@@ -8,21 +8,15 @@ use tokio::time::Instant;
 
 use super::{
     errors::{self, MethodErrors},
-    is_intermediate, is_stream_expiry, is_stream_failure,
+    is_intermediate, is_stream_failure,
     metrics::{self, Key, Outcome, Side},
+    timeout::Timeout,
 };
 use crate::{
     base::{Code, Reason, Status},
     call::{Context, MethodName, Request, Response},
     streaming::StreamEnd,
 };
-
-/// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
-/// later by the delay of the request.
-const TIMED_OUT_SHARE: f64 = 0.9;
-
-/// The most by which that end can precede the deadline. A client can drop a long stream in its last minutes.
-const TIMED_OUT_MARGIN_MAX: Duration = Duration::from_secs(1);
 
 /// The time from which a cancelled call is logged, because its client can have a timeout of its own. Hedges cancel shorter calls.
 const SLOW_CANCELLATION: Duration = Duration::from_secs(1);
@@ -45,28 +39,6 @@ struct ClientCall {
     handler_timeout: Timeout,
     /// That of the call itself, if it has streams.
     stream_timeout: Timeout,
-}
-
-/// The seconds from the start of a call to a deadline. The future of each call has two, which together are as large as one `Instant`.
-#[derive(Debug, Clone, Copy)]
-struct Timeout(Option<f32>);
-
-impl Timeout {
-    #[inline]
-    fn new(started_at: Instant, deadline: Option<std::time::Instant>) -> Self {
-        Self(deadline.map(|deadline| (deadline - started_at.into_std()).as_secs_f32()))
-    }
-
-    fn is_used_up(self, started_at: Instant) -> bool {
-        self.0.map(Duration::from_secs_f32).is_some_and(|timeout| {
-            started_at.elapsed()
-                >= timeout.mul_f64(TIMED_OUT_SHARE).max(timeout.saturating_sub(TIMED_OUT_MARGIN_MAX))
-        })
-    }
-
-    fn outcome_of_drop(self, started_at: Instant) -> Outcome {
-        if self.is_used_up(started_at) { TIMED_OUT } else { CANCELLED }
-    }
 }
 
 impl CallTimer {
@@ -121,8 +93,8 @@ impl ClientCall {
         let report = move |end: StreamEnd<'_>| {
             let StreamEnd::Failed(status) = end else { return };
 
-            if is_stream_expiry(status, timeout.is_used_up(started_at)) {
-                errors::handle_received_expiry(&name, started_at.elapsed());
+            if timeout.is_stream_expiry(started_at, status) {
+                errors::handle_received_expiry(&name, started_at.elapsed(), status);
             } else if is_stream_failure(status) {
                 metrics::record(key, &name, || elapsed);
                 errors::handle_received_stream(&name, status);
@@ -136,7 +108,7 @@ impl Drop for CallTimer {
     #[inline]
     fn drop(&mut self) {
         if let Some(ClientCall { key, name, started_at, handler_timeout, .. }) = &self.0 {
-            let outcome = handler_timeout.outcome_of_drop(*started_at);
+            let outcome = outcome_of_drop(*handler_timeout, *started_at);
             metrics::record(Key { outcome, ..*key }, name, || started_at.elapsed());
         }
     }
@@ -203,11 +175,14 @@ impl ServedCall {
         let elapsed = started_at.elapsed();
 
         let report = move |end: StreamEnd<'_>| {
-            let is_at_deadline = || timeout.is_used_up(started_at);
             let outcome = match end {
                 StreamEnd::Complete => Outcome::StreamComplete,
-                StreamEnd::Dropped if is_at_deadline() => Outcome::StreamExpired,
-                StreamEnd::Failed(status) if is_stream_expiry(status, is_at_deadline()) => {
+                StreamEnd::Dropped if timeout.is_used_up(started_at) => {
+                    errors.handle_stream_expiry(started_at.elapsed(), None);
+                    Outcome::StreamExpired
+                }
+                StreamEnd::Failed(status) if timeout.is_stream_expiry(started_at, status) => {
+                    errors.handle_stream_expiry(started_at.elapsed(), Some(status));
                     Outcome::StreamExpired
                 }
                 StreamEnd::Failed(status) if is_stream_failure(status) => {
@@ -218,9 +193,6 @@ impl ServedCall {
             };
 
             metrics::record(Key { outcome, ..key }, &errors.method, || elapsed);
-            if outcome == Outcome::StreamExpired {
-                errors.handle_stream_expiry(started_at.elapsed());
-            }
         };
         response.items = response.items.take().map(|items| items.on_end(report));
     }
@@ -237,7 +209,7 @@ impl ServedCall {
     #[cold]
     fn handle_dropped(&self, errors: &MethodErrors) {
         let elapsed = self.started_at.elapsed();
-        let outcome = self.timeout().outcome_of_drop(self.started_at);
+        let outcome = outcome_of_drop(self.timeout(), self.started_at);
         metrics::record(Key { outcome, ..self.key() }, &errors.method, || elapsed);
 
         // The duration of an upload depends on its client.
@@ -254,6 +226,10 @@ impl Drop for ServedCall {
             self.handle_dropped(errors);
         }
     }
+}
+
+fn outcome_of_drop(timeout: Timeout, started_at: Instant) -> Outcome {
+    if timeout.is_used_up(started_at) { TIMED_OUT } else { CANCELLED }
 }
 
 #[inline]

@@ -14,7 +14,7 @@ use super::metrics::{OTHER_METHOD, Outcome, is_own_method};
 use crate::{
     base::{
         Code, MethodId, Reason, Status, error_kinds::ErrorKinds, error_text, lasting::Due,
-        log_limit::error_due,
+        log_limit::error_due, wording::Wording,
     },
     call::{Context, MethodName, Response},
     descriptor::{MethodLayout, PrintedError},
@@ -131,10 +131,10 @@ impl MethodErrors {
         let error = error_text::of_program(&text);
         let nested = source.map(method_of_source).map(MethodId::from_name);
 
-        if let Some(Due { suppressed, surge }) =
+        if let Some(Due { suppressed, surge, note }) =
             self.add(Kind { variant, nested, ..Kind::new(Outcome::AppError) }, &error, &error)
         {
-            warn!(target: TARGET, method, variant, ?error, began_in = source.map(tracing::field::debug), suppressed, surge, "handler returned an error");
+            warn!(target: TARGET, method, variant, ?error, began_in = source.map(tracing::field::debug), suppressed, surge, "handler returned an error{note}");
         }
     }
 
@@ -151,26 +151,33 @@ impl MethodErrors {
             matches!(status.reason(), Reason::Panicked | Reason::StoreUnavailable | Reason::StepIncomplete);
         let due = self.add_status(Outcome::Failed(status.code()), status).filter(|_| !is_logged);
 
-        if let Some((error, Due { suppressed, surge })) = due {
+        if let Some((error, Due { suppressed, surge, note })) = due {
             let (method, code) = (&*self.method, status.code().name());
             let caller = context.identity().map(Identity::as_str);
-            warn!(target: TARGET, method, code, ?error, caller, suppressed, surge, "the server failed a call");
+            warn!(target: TARGET, method, code, ?error, caller, suppressed, surge, "the server failed a call{note}");
         }
     }
 
     #[cold]
     pub(super) fn handle_stream_error(&self, status: &Status) {
-        if let Some((error, Due { suppressed, surge })) = self.add_status(Outcome::StreamError, status) {
-            warn!(target: TARGET, method = &*self.method, reason = ?status.reason(), ?error, suppressed, surge, "a response stream failed");
+        if let Some((error, Due { suppressed, surge, note })) = self.add_status(Outcome::StreamError, status)
+        {
+            warn!(target: TARGET, method = &*self.method, reason = ?status.reason(), ?error, suppressed, surge, "a response stream failed{note}");
         }
     }
 
     /// Logs a stream that was open until its deadline. The server cannot distinguish an idle subscription from a stuck download.
+    /// `status` is the error with which the handler has ended it, and can name the cause.
     #[cold]
-    pub(super) fn handle_stream_expiry(&self, time: Duration) {
-        let text = format!("the stream was not complete after {time:.1?}");
-        if let Some(Due { suppressed, surge }) = self.add(Kind::new(Outcome::StreamExpired), "", &text) {
-            warn!(target: TARGET, method = &*self.method, time = %format_args!("{time:.1?}"), suppressed, surge, "a response stream has reached its deadline");
+    pub(super) fn handle_stream_expiry(&self, time: Duration, status: Option<&Status>) {
+        let error = status.map(Status::stream_error_text);
+        let text = error.clone().unwrap_or_else(|| format!("the stream was not complete after {time:.1?}"));
+        let compared = error.as_deref().unwrap_or_default();
+
+        if let Some(Due { suppressed, surge, note }) =
+            self.add(Kind::new(Outcome::StreamExpired), compared, &text)
+        {
+            warn!(target: TARGET, method = &*self.method, time = %format_args!("{time:.1?}"), error, suppressed, surge, "a response stream has reached its deadline{note}");
         }
     }
 
@@ -187,7 +194,8 @@ impl MethodErrors {
             None => format!("{elapsed:.1?}"),
         };
         let error = format!("{} response after {time}", if outcome == Outcome::Ok { "a" } else { "no" });
-        let Some(Due { suppressed, surge }) = self.add(Kind { nested, ..Kind::new(outcome) }, "", &error)
+        let Some(Due { suppressed, surge, note }) =
+            self.add(Kind { nested, ..Kind::new(outcome) }, "", &error)
         else {
             return;
         };
@@ -195,12 +203,12 @@ impl MethodErrors {
         let method = &*self.method;
         match outcome {
             Outcome::Ok => {
-                info!(target: TARGET, method, ?time, suppressed, surge, "a call succeeded, but used most of its timeout");
+                info!(target: TARGET, method, ?time, suppressed, surge, "a call succeeded, but used most of its timeout{note}");
             }
             Outcome::Failed(Code::Cancelled) => {
-                warn!(target: TARGET, method, ?error, suppressed, surge, "a slow call was cancelled");
+                warn!(target: TARGET, method, ?error, suppressed, surge, "a slow call was cancelled{note}");
             }
-            _ => warn!(target: TARGET, method, ?error, suppressed, surge, "a call timed out"),
+            _ => warn!(target: TARGET, method, ?error, suppressed, surge, "a call timed out{note}"),
         }
     }
 
@@ -219,7 +227,8 @@ impl MethodErrors {
             return None;
         }
 
-        self.kinds.lock().add(Instant::now().into_std(), kind, compared, text)
+        let wording = Wording::of(compared);
+        self.kinds.lock().add(Instant::now().into_std(), kind, wording, text)
     }
 }
 
@@ -256,9 +265,10 @@ pub(crate) fn handle_received(method: MethodId, source: &str) {
 
     if let Some(context) = Context::current() {
         context.response_extras().attempt_source = Some((method, source.into()));
-    } else if let Some(Due { suppressed, surge }) = error_due("received error", method_of_source(source), "")
+    } else if let Some(Due { suppressed, surge, note }) =
+        error_due("received error", method_of_source(source), "")
     {
-        tracing::warn!(target: TARGET, began_in = ?source, suppressed, surge, "a worker returned an error");
+        tracing::warn!(target: TARGET, began_in = ?source, suppressed, surge, "a worker returned an error{note}");
     }
 }
 
@@ -284,11 +294,12 @@ pub(super) fn handle_received_stream(method: &str, status: &Status) {
 }
 
 #[cold]
-pub(super) fn handle_received_expiry(method: &str, time: Duration) {
+pub(super) fn handle_received_expiry(method: &str, time: Duration, status: &Status) {
+    let error = status.stream_error_text();
     if !is_protocol_method(method)
-        && let Some(Due { suppressed, surge }) = error_due("expired stream", method, "")
+        && let Some(Due { suppressed, surge, note }) = error_due("expired stream", method, &error)
     {
-        warn!(target: TARGET, method, time = %format_args!("{time:.1?}"), suppressed, surge, "a received stream has reached its deadline");
+        warn!(target: TARGET, method, time = %format_args!("{time:.1?}"), ?error, suppressed, surge, "a received stream has reached its deadline{note}");
     }
 }
 
@@ -298,9 +309,9 @@ fn log_at_client(event: &'static str, method: &str, status: &Status, text: fn(&S
     }
 
     let error = text(status);
-    if let Some(Due { suppressed, surge }) =
+    if let Some(Due { suppressed, surge, note }) =
         error_due(event, &format!("{method} {:?}", status.reason()), &error)
     {
-        warn!(target: TARGET, method, code = status.code().name(), ?error, suppressed, surge, "{event}");
+        warn!(target: TARGET, method, code = status.code().name(), ?error, suppressed, surge, "{event}{note}");
     }
 }

@@ -186,31 +186,35 @@ impl CallSpan {
         self.record_status(Outcome::of(result).name(), executed, error.as_deref());
     }
 
-    /// Records a later failure of the response stream in a child span. This span cannot wait for it, because a stream can be endless.
+    /// Records a later failure or expiry of the response stream in a child span. This span cannot wait, because a stream can be endless.
     #[cfg(feature = "tower")]
-    pub(crate) fn watch_stream(&self, method: &MethodName, result: &mut Result<Response, Status>) {
+    pub(crate) fn watch_stream(
+        &self,
+        method: &MethodName,
+        started_at: Instant,
+        result: &mut Result<Response, Status>,
+    ) {
+        use crate::streaming::StreamEnd;
+
         let Some(response) = result.as_mut().ok().filter(|_| self.is_enabled()) else { return };
         let Some(items) = response.items.take() else { return };
 
         let method = method.clone();
         let parent = self.trace().map(|context| TraceParent { context, state: None });
-        let deadline = self.deadline;
+        let timeout = super::timeout::Timeout::new(started_at, self.deadline.map(Instant::into_std));
         response.items = Some(items.on_end(move |end| {
-            let crate::streaming::StreamEnd::Failed(status) = end else { return };
-            if !super::is_stream_failure(status) {
-                return;
-            }
+            let expired = (Code::DeadlineExceeded.name(), None);
+            let (code, error) = match end {
+                StreamEnd::Dropped if timeout.is_used_up(started_at) => expired,
+                StreamEnd::Failed(status) if timeout.is_stream_expiry(started_at, status) => expired,
+                StreamEnd::Failed(status) if super::is_stream_failure(status) => {
+                    (Outcome::StreamError.name(), Some(status.stream_error_text()))
+                }
+                _ => return,
+            };
 
             let mut span = Self::new("internal", &method, Some(&method), None, || parent);
-            if super::is_stream_expiry(status, deadline.is_some_and(|deadline| deadline <= Instant::now())) {
-                span.record_status(Code::DeadlineExceeded.name(), Executed::Yes, None);
-            } else {
-                span.record_status(
-                    Outcome::StreamError.name(),
-                    Executed::Yes,
-                    Some(&status.stream_error_text()),
-                );
-            }
+            span.record_status(code, Executed::Yes, error.as_deref());
         }));
     }
 

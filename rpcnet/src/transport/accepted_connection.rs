@@ -5,7 +5,7 @@ use std::{fmt, net::SocketAddr};
 use bytes::BytesMut;
 
 use super::{BoxStream, Identity, address::unmap_ipv4};
-use crate::base::log_limit::warning_due;
+use crate::base::log_limit::error_due;
 
 /// A connection that a [`Listener`](super::Listener) accepted.
 #[non_exhaustive]
@@ -62,12 +62,13 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// Limits the lines about the failed connections of a host, whose clients connect again and again. See [`warning_due`].
+    /// Limits the lines about the failed connections of a host, whose clients connect again and again. See [`error_due`].
     pub(crate) fn line_due(self, event: &'static str, cause: impl std::fmt::Display) -> Option<u64> {
         let host = self.socket_addr().map(|address| address.ip());
 
         // The cause can contain the port.
-        warning_due(event, &format!("{host:?} {}", cause.to_string().replace(char::is_numeric, "")))
+        let cause = cause.to_string().replace(char::is_numeric, "");
+        error_due(event, &format!("{host:?} {cause}"), &cause).map(|due| due.suppressed)
     }
 
     /// Returns the IP address and port, or `None` for a [`Process`](Self::Process).

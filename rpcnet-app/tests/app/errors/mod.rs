@@ -1,6 +1,7 @@
 //! The causes of failures in logs and reports. Each test has its own methods, because the metrics belong to the process.
 
 mod calls;
+mod expiry;
 mod readers;
 mod secrets;
 mod states;

@@ -196,3 +196,23 @@ async fn the_log_and_why_name_each_full_limit_and_the_caller_that_leaks_uploads(
         assert_eq!(log.lines_with("the problem has ended").len(), log.lines_with("has filled").len());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_panic_of_a_readiness_check_is_logged_at_once() {
+    let (log, started_at) = (Warnings::capture(), tokio::time::Instant::now());
+    let check = move || async move {
+        match started_at.elapsed().as_secs() {
+            ..60 => Ok::<(), String>(()),
+            60..300 => panic!("the pool is closed"),
+            300.. => panic!("the schema is missing"),
+        }
+    };
+    let app = TestNetwork::new().app(1, &[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+    let _worker = RunningApp::start(app.ready_when("ledger", check)).await;
+
+    sleep(330 * SECOND).await;
+    assert_contains(
+        log.lines_with("check has panicked").concat(),
+        &["the pool is closed", "the schema is missing"],
+    );
+}

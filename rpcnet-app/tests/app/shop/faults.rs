@@ -38,7 +38,7 @@ impl Fault {
         (Self::StoreOutage, &["the request store is unhealthy"]),
         (Self::Overload, &["Suggestions/products", "RESOURCE_EXHAUSTED"]),
         (Self::OtherVersion, &["Currency/convert", "incompatible method"]),
-        (Self::Surge, &["method=\"Payment/charge\"", "the card was declined", "surge="]),
+        (Self::Surge, &["method=\"Payment/charge\"", "the card was declined", "surge=", "much more often"]),
         (Self::SlowHandler, &["used most of its timeout", "Suggestions/products"]),
         (Self::StuckRequest, &["a durable request has failed", "step=\"ship\""]),
         (Self::StuckStream, &["has reached its deadline", "Tracking/labels"]),

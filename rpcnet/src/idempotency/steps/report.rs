@@ -184,12 +184,12 @@ impl RequestWithSteps {
 
         // The store lists the open requests. For any other request with an effect, the log has the only list.
         let due = if is_new && !is_open {
-            Some(Due { suppressed: 0, surge: None })
+            Some(Due { suppressed: 0, surge: None, note: "" })
         } else {
             let subject = format!("{} {step:?} {is_stuck} {is_open}", steps.method_name);
             error_due("unfinished request", &subject, error.unwrap_or_default())
         };
-        let Some(Due { suppressed, surge }) = due else { return };
+        let Some(Due { suppressed, surge, note }) = due else { return };
 
         if is_stuck {
             log!(
@@ -200,7 +200,7 @@ impl RequestWithSteps {
                 has_effect,
                 suppressed,
                 surge,
-                "a step has failed, and a retry alone does not help"
+                "a step has failed, and a retry alone does not help{note}"
             );
         } else if is_open {
             log!(
@@ -210,7 +210,7 @@ impl RequestWithSteps {
                 error,
                 suppressed,
                 surge,
-                "a durable request has failed, and the workers run it again"
+                "a durable request has failed, and the workers run it again{note}"
             );
         } else {
             log!(
@@ -221,7 +221,7 @@ impl RequestWithSteps {
                 has_effect,
                 suppressed,
                 surge,
-                "a request is unfinished until its caller retries it"
+                "a request is unfinished until its caller retries it{note}"
             );
         }
     }

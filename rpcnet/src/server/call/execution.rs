@@ -197,8 +197,8 @@ fn decoding_panicked_status(route: &Route, panic: Box<dyn Any + Send>) -> Status
 pub(crate) fn log_panic(method: &str, event: &'static str, panic: Box<dyn Any + Send>) {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message");
-    if let Some(Due { suppressed, surge }) = error_due(event, method, text) {
-        tracing::error!(method, panic = text, suppressed, surge, "{event}");
+    if let Some(Due { suppressed, surge, note }) = error_due(event, method, text) {
+        tracing::error!(method, panic = text, suppressed, surge, "{event}{note}");
     }
 
     // The payload can be any type of the user, and its destructor can panic again.

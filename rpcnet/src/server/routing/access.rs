@@ -143,11 +143,12 @@ pub(super) fn check_access(
     Err(Status::new(Reason::PermissionDenied, Executed::No, message))
 }
 
-/// Logs a rejected call, so that a wrong rule is visible at the server.
+/// Logs a rejected call, so that a wrong rule is visible at the server. `count` is the total of the method, for all callers.
 pub(super) fn log_denied_call(
     allowed: &[IdentityPattern],
     caller: Option<&Identity>,
     method: &str,
+    count: u64,
     suppressed: u64,
 ) {
     // `rpcnet why` and the live page ask each worker for these reports.
@@ -155,6 +156,7 @@ pub(super) fn log_denied_call(
         return tracing::info!(
             method,
             ?caller,
+            count,
             suppressed,
             "an access rule rejected the request for a report"
         );
@@ -165,6 +167,7 @@ pub(super) fn log_denied_call(
         method,
         caller = caller.map_or("anonymous", Identity::as_str),
         ?allowed,
+        count,
         suppressed,
         "an access rule rejected a call; if this caller is legitimate, add its identity to the rule (`allow`)"
     );

@@ -1,6 +1,9 @@
 //! One method of a server, with its handler and the callers that may use it.
 
-use std::sync::{Arc, OnceLock, atomic::AtomicUsize};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -42,8 +45,10 @@ pub(crate) struct Route {
     pub(super) allowed_callers: OnceLock<Option<Vec<IdentityPattern>>>,
     /// Set together with `allowed_callers`.
     pub(super) anonymous_calls: OnceLock<AnonymousCalls>,
-    /// The calls that the access rules have rejected, by their caller.
-    denied_calls: Mutex<ErrorKinds<Option<Identity>>>,
+    /// The number of calls that the access rules have rejected.
+    denied_calls: AtomicU64,
+    /// Selects those for the log.
+    denied_callers: Mutex<ErrorKinds<Option<Identity>>>,
     /// The number of response streams that have not ended. Their calls no longer count as running.
     pub(crate) open_streams: AtomicUsize,
 }
@@ -82,7 +87,8 @@ impl Route {
             admission_index: OnceLock::new(),
             allowed_callers: OnceLock::new(),
             anonymous_calls: OnceLock::new(),
-            denied_calls: Mutex::default(),
+            denied_calls: AtomicU64::new(0),
+            denied_callers: Mutex::default(),
             open_streams: AtomicUsize::new(0),
         }
     }
@@ -128,9 +134,10 @@ impl Route {
     /// Counts a call that an access rule has rejected, and logs a few of them.
     #[cold]
     fn record_denied_call(&self, caller: Option<&Identity>) {
-        let due = self.denied_calls.lock().add(Instant::now().into_std(), caller.cloned(), "", "");
+        let count = self.denied_calls.fetch_add(1, Ordering::Relaxed) + 1;
+        let due = self.denied_callers.lock().add_kind(Instant::now().into_std(), caller.cloned());
         if let (Some(due), Some(Some(allowed))) = (due, self.allowed_callers.get()) {
-            access::log_denied_call(allowed, caller, &self.name, due.suppressed);
+            access::log_denied_call(allowed, caller, &self.name, count, due.suppressed);
         }
     }
 }

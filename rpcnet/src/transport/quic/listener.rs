@@ -21,7 +21,7 @@ use super::{
     error,
     stream::{CLOSE_REJECTED, CountedEndpoint, PREAMBLE, QuicStream},
 };
-use crate::base::{log_limit::warning_due, text::Printable};
+use crate::base::{lasting::Due, log_limit::error_due, text::Printable};
 use crate::transport::{
     AcceptedConnection, Address, Identity, Listener, Peer, QUEUED_CONNECTIONS_MAX,
     dual_stack::bind_udp,
@@ -133,7 +133,7 @@ impl QuicAcceptor {
                     ));
                 }
                 Err(error) => {
-                    if let Some(suppressed) = warning_due("failed UDP socket", "") {
+                    if let Some(Due { suppressed, .. }) = error_due("failed UDP socket", "", &error) {
                         tracing::error!(error = %Printable(&error), addr = %self.local_addr, suppressed, "UDP socket failed and cannot be reopened: retrying");
                     }
                 }
@@ -172,7 +172,7 @@ impl QuicAcceptor {
         match crypto_config(&self.quic, &self.local_addr.into()) {
             Ok(crypto) => config.crypto = crypto,
             Err(error) => {
-                if let Some(suppressed) = warning_due("unusable certificates", "") {
+                if let Some(Due { suppressed, .. }) = error_due("unusable certificates", "", &error) {
                     tracing::warn!(%peer, error = %Printable(&error), suppressed, "connection rejected: the certificates cannot be used");
                 }
                 return incoming.refuse();

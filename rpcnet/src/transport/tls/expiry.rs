@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::error::format_duration;
 use crate::{
-    base::{lasting::LastingFault, log_limit::warning_due},
+    base::{lasting::LastingFault, log_limit::is_duplicate},
     transport::Identity,
 };
 
@@ -67,7 +67,7 @@ impl ExpiryLog {
         let fix = "replace the files of the certificate; the process reloads them without a restart";
         // The RPC port and the HTTP port each load the certificate.
         let is_due = |fault: &mut LastingFault, event| {
-            fault.handle_failure(now).is_some() && warning_due(event, identity).is_some()
+            fault.handle_failure(now).is_some() && !is_duplicate(event, identity)
         };
 
         match expiry.expires_at.duration_since(date) {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Instant};
 
 use super::pem::PemOrigin;
 use crate::{
-    base::{lasting::LastingFault, log_limit::warning_due},
+    base::{lasting::LastingFault, log_limit::is_duplicate},
     transport::Identity,
 };
 
@@ -89,7 +89,7 @@ impl TlsProblem {
     fn log(&self) {
         let Self { text, fix, subject } = self;
         // The RPC port and the HTTP port each load the files.
-        if warning_due(text, &format!("{subject:?}")).is_none() {
+        if is_duplicate(text, &format!("{subject:?}")) {
             return;
         }
 
