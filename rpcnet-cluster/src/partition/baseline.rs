@@ -216,6 +216,11 @@ impl Baseline {
             - self.unresponsive.iter().filter(|id| !self.newcomers.contains(id)).count()
     }
 
+    /// Returns how many nodes are visible, including the newcomers.
+    pub(crate) fn visible_node_count(&self) -> usize {
+        self.visible_node_count
+    }
+
     /// Returns how many nodes are visible and respond to probes, including the newcomers.
     pub(crate) fn responsive_node_count(&self) -> usize {
         self.visible_node_count - self.unresponsive.len()

@@ -22,9 +22,10 @@ impl PartitionDetector {
     /// its members, and needs that time to find those that do not respond. In a large cluster it cannot probe them all, so most of
     /// the monitored ones must respond too.
     pub(super) fn form_baseline_of_size(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
-        let is_confirmed = self.quorum.is_delay_over(now) && self.peer_reports.are_fresh(now, view.observed);
+        let monitors_all = view.observed.len() + 1 >= self.baseline.visible_node_count();
+        let is_confirmed = monitors_all || self.peer_reports.are_fresh(now, view.observed);
 
-        if is_confirmed && self.holds_quorum(view) {
+        if is_confirmed && self.quorum.is_delay_over(now) && self.holds_quorum(view) {
             self.become_youngest_after_join();
             self.baseline.rebase_on_visible();
             self.formed_at = Some(now);

@@ -17,18 +17,24 @@ fn holds_quorum(cluster: &SimulatedCluster, index: usize) -> bool {
 
 #[test]
 fn a_new_node_gets_no_quorum_from_the_outdated_members_of_an_isolated_seed() {
-    let mut cluster = cluster_of_size(101, 100);
-    cluster.split_at(1);
-    cluster.run_for(secs(12));
+    for size in [5, 21, 35, 61, 101] {
+        let mut cluster = cluster_of_size(size, size - 1);
+        cluster.split_at(1);
+        cluster.run_for(secs(12));
 
-    let new = cluster.start_node(&[addr(0)]);
-    for other in 1..new {
-        cluster.block_link(new, other);
-        cluster.block_link(other, new);
-    }
-    for _ in 0..150 {
-        cluster.run_for(ms(100));
-        assert_eq!([0, new, 1].map(|index| holds_quorum(&cluster, index)), [false, false, true]);
+        let new = cluster.start_node(&[addr(0)]);
+        for other in 1..new {
+            cluster.block_link(new, other);
+            cluster.block_link(other, new);
+        }
+        for _ in 0..150 {
+            cluster.run_for(ms(100));
+            assert_eq!(
+                [0, new, 1].map(|index| holds_quorum(&cluster, index)),
+                [false, false, true],
+                "{size}"
+            );
+        }
     }
 }
 
@@ -46,4 +52,15 @@ fn a_short_pause_in_the_majority_does_not_end_a_partition() {
     let is_healed = |event: &&ClusterEvent| matches!(event, ClusterEvent::PartitionHealed { .. });
     assert!(holds_quorum(&cluster, 2));
     assert!(!cluster.events_after(2, secs(0)).iter().any(is_healed));
+}
+
+#[test]
+fn nodes_that_reach_each_other_only_through_a_third_one_get_their_first_quorum() {
+    let mut cluster = cluster_of_size(3, 2);
+    let new = cluster.start_node(&[addr(0)]);
+    cluster.block_link(new, 1);
+    cluster.block_link(1, new);
+    cluster.run_for(secs(15));
+
+    assert!((0..3).all(|index| holds_quorum(&cluster, index)));
 }
