@@ -101,3 +101,24 @@ async fn a_root_stays_valid_while_one_certificate_of_its_issuer_does() {
         assert_revoked(tls, &server).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_list_of_an_intermediate_is_missed_only_while_a_remaining_root_can_be_above_it() {
+    let site = Site::new();
+    let (team, squad) = team_and_squad(&site);
+    let (successor, stranger) = (Authority::new("successor", Some(&team)), Authority::new("stranger", None));
+
+    for (before, after, is_missed) in [
+        (successor.root(), successor.root(), false),
+        ([team.root(), site.authority.root()].concat(), stranger.root(), false),
+        (site.authority.root(), site.authority.root(), true),
+    ] {
+        fs::write(site.roots(), [squad.root(), squad.list(3), before].concat()).unwrap();
+        let tls = Tls::builder().roots(site.roots()).build().unwrap();
+
+        let warnings = Warnings::capture();
+        fs::write(site.roots(), after).unwrap();
+        tls.reload().unwrap();
+        assert_eq!(warnings.text().contains("revoked certificates work again"), is_missed);
+    }
+}

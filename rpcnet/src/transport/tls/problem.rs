@@ -73,7 +73,8 @@ impl TlsProblem {
     pub(super) fn unchecked_issuer(roots: &PemOrigin) -> Self {
         Self {
             text: "may accept revoked certificates, because its roots lack the issuer of an intermediate authority among them",
-            fix: "add the missing issuers to the roots, or remove that authority and let its peers send their whole chain",
+            fix: "add the missing issuers to the roots, or remove that authority and let its peers send their whole chain; this is \
+                  unnecessary if no authority with a list is above it",
             subject: Subject::File { file: roots.to_string() },
         }
     }
