@@ -200,8 +200,8 @@ fn check_quorum((quorum, is_valid): (Quorum, bool)) -> Result<(), Status> {
         )
     } else {
         format!(
-            "quorum not confirmed: {visible} of {total} nodes were reachable, which is enough, but this node was paused or \
-             disconnected, or the membership is not stable yet; retry in a few seconds"
+            "quorum not confirmed: {visible} of {total} nodes were reachable, which is enough, but this node has just started, \
+             was paused or disconnected, or the membership is not stable yet; retry in a few seconds"
         )
     };
     Err(quorum_error(&message))

@@ -172,7 +172,7 @@ fn state_problem(member: &Member) -> Option<Problem> {
         "not ready" => Problem::error(
             "not_ready",
             format!("reports itself as not ready: {}", tag(NOT_READY_TAG)),
-            "remove this cause; it gets calls again after `set_ready`",
+            "remove this cause; if the program has reported it with `set_not_ready`, it must then call `set_ready`",
         ),
         "degraded" => Problem::warning(
             "degraded",

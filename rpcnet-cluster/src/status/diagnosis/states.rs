@@ -12,8 +12,8 @@ impl LostQuorum {
     pub(crate) fn problem(self) -> Problem {
         let Self { visible, needed, total, has_fixed_size } = self;
         let fix = if has_fixed_size {
-            "start more nodes or repair the network, as `rpcnet members` shows, or correct RPCNET_CLUSTER_SIZE if the cluster has \
-             become smaller"
+            "start more nodes with a running one among their seeds, or repair the network, as `rpcnet members` shows; correct \
+             RPCNET_CLUSTER_SIZE if the cluster has become smaller"
         } else {
             "start the missing nodes or repair the network, as `rpcnet members` shows; if they cannot return at their addresses or \
              with their ids, stop all nodes, and then start them, preferably with RPCNET_CLUSTER_SIZE"
