@@ -50,6 +50,7 @@ pub fn error_due(event: &'static str, subject: &str, error: impl Display) -> Opt
 
 /// Returns whether another part of this process has just logged this finding. If not, it assumes that the caller does. It does not back
 /// off, so the caller must limit its own lines, and no peer may select `subject`.
+#[cfg_attr(not(any(test, feature = "tls")), expect(dead_code, reason = "only TLS has such findings"))]
 pub(crate) fn is_duplicate(event: &'static str, subject: &str) -> bool {
     let finding = (event, MethodId::from_name(subject));
 
