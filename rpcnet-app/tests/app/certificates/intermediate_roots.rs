@@ -103,14 +103,15 @@ async fn a_root_stays_valid_while_one_certificate_of_its_issuer_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_list_of_an_intermediate_is_missed_only_while_a_remaining_root_can_be_above_it() {
+async fn the_list_of_an_intermediate_is_missed_unless_only_its_siblings_remain() {
     let site = Site::new();
     let (team, squad) = team_and_squad(&site);
-    let (successor, stranger) = (Authority::new("successor", Some(&team)), Authority::new("stranger", None));
+    let (successor, child) =
+        (Authority::new("successor", Some(&team)), Authority::new("child", Some(&squad)));
 
     for (before, after, is_missed) in [
         (successor.root(), successor.root(), false),
-        ([team.root(), site.authority.root()].concat(), stranger.root(), false),
+        ([team.root(), site.authority.root(), child.root()].concat(), child.root(), true),
         (site.authority.root(), site.authority.root(), true),
     ] {
         fs::write(site.roots(), [squad.root(), squad.list(3), before].concat()).unwrap();

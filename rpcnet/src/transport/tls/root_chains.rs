@@ -60,17 +60,23 @@ impl<'a> RootChains<'a> {
         Self { roots, algorithms }
     }
 
-    /// Returns what a later load must know about each root.
-    pub(super) fn lineages(&self) -> Vec<Lineage> {
-        let lineage = |root: &Root<'a>| {
-            let issued = self.chain(root).filter(|link| !link.is_self_issued());
-            Lineage {
-                own: root.own.clone(),
-                issuers: issued.map(|link| link.issuer.to_vec()).collect(),
-                missing_issuer: self.missing_issuer(root).map(<[u8]>::to_vec),
-            }
+    /// Returns each root with the name of its issuer, for [`removed_since`](Self::removed_since).
+    pub(super) fn issuers(&self) -> Vec<(Authority, Vec<u8>)> {
+        self.roots.iter().map(|root| (root.own.clone(), root.issuer.to_vec())).collect()
+    }
+
+    /// Returns the `earlier` roots whose lists no longer matter.
+    ///
+    /// An intermediate can still be trusted through another root, or be above one. Only its siblings rule out both, as after a rotation.
+    pub(super) fn removed_since(&self, earlier: &[(Authority, Vec<u8>)]) -> Vec<Authority> {
+        let has_only_siblings =
+            |issuer: &[u8]| self.roots.iter().all(|root| root.issuer == issuer && !root.is_self_issued());
+        let is_removed = |(own, issuer): &&(Authority, Vec<u8>)| {
+            self.roots.iter().all(|root| root.own != own)
+                && (*issuer == own.name || has_only_siblings(issuer))
         };
-        self.roots.iter().map(lineage).collect()
+
+        earlier.iter().filter(is_removed).map(|(own, _)| own.clone()).collect()
     }
 
     /// Returns for each root whether a list revokes it, or all certificates of its issuer.
@@ -112,35 +118,11 @@ impl<'a> RootChains<'a> {
 
     /// Returns the name of the first authority above `root` that is not in the roots.
     fn missing_issuer(&self, root: &Root<'a>) -> Option<&'a [u8]> {
-        let top = self.chain(root).find(|root| root.parents.is_empty())?;
-        (!top.is_self_issued()).then_some(top.issuer)
-    }
-
-    /// Returns `root`, and its issuers among the roots.
-    fn chain<'s>(&'s self, root: &'s Root<'a>) -> impl Iterator<Item = &'s Root<'a>> {
-        let parent = |root: &&Root<'a>| root.parents.first().map(|&parent| &self.roots[parent]);
+        let chain =
+            std::iter::successors(Some(root), |root| root.parents.first().map(|&parent| &self.roots[parent]));
 
         // Authorities that have signed each other form a cycle.
-        std::iter::successors(Some(root), parent).take(self.roots.len())
-    }
-}
-
-/// A root, and the names of the authorities above it.
-#[derive(Debug)]
-pub(super) struct Lineage {
-    pub(super) own: Authority,
-    issuers: Vec<Vec<u8>>,
-    /// The last of `issuers`, if the authorities above it are unknown.
-    missing_issuer: Option<Vec<u8>>,
-}
-
-impl Lineage {
-    /// Returns whether a process with these roots may accept the certificates of this authority.
-    pub(super) fn may_be_trusted_by(&self, roots: &[Self]) -> bool {
-        roots.iter().any(|root| {
-            // Each root can be above a missing issuer, unless it is below that issuer too.
-            let may_be_above = self.missing_issuer.is_some() && root.missing_issuer != self.missing_issuer;
-            root.own == self.own || self.issuers.contains(&root.own.name) || may_be_above
-        })
+        let top = chain.take(self.roots.len()).find(|root| root.parents.is_empty())?;
+        (!top.is_self_issued()).then_some(top.issuer)
     }
 }

@@ -15,7 +15,7 @@ use super::{
     lists::{Authority, GivenList, Lists},
     pem::{PemOrigin, PemText},
     problem::TlsProblem,
-    root_chains::{Lineage, RootChains},
+    root_chains::RootChains,
 };
 
 /// The contents of the files from which a [`Trust`] is made.
@@ -51,7 +51,7 @@ pub(super) struct Trust {
     pub(super) lists: Lists,
     /// Whether each of `roots` is revoked. Of two certificates with one name and key, only one may be.
     revoked_roots: Vec<bool>,
-    lineages: Vec<Lineage>,
+    issuers: Vec<(Authority, Vec<u8>)>,
     unchecked_issuer: Option<TlsProblem>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -73,19 +73,16 @@ impl Trust {
 
         let authorities = Vec::from_iter(roots.roots.iter().map(authority_of));
         let chains = RootChains::new(&certificates, &authorities, algorithms);
-        let lineages = chains.lineages();
-
         let mut lists = Lists::new(files.given_lists(), &authorities, algorithms);
         if let Some(previous) = previous {
-            let removed_roots = previous.lineages.iter().filter(|root| !root.may_be_trusted_by(&lineages));
-            lists.continue_from(&previous.lists, &Vec::from_iter(removed_roots.map(|root| root.own.clone())));
+            lists.continue_from(&previous.lists, &chains.removed_since(&previous.issuers));
         }
 
         Ok(Self {
             roots: Arc::new(roots),
             is_development,
             revoked_roots: chains.revoked(&lists),
-            lineages,
+            issuers: chains.issuers(),
             unchecked_issuer: chains
                 .has_unchecked_issuer(&lists)
                 .then(|| TlsProblem::unchecked_issuer(&files.roots.origin)),
