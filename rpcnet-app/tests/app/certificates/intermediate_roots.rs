@@ -114,11 +114,13 @@ async fn the_list_of_an_intermediate_is_missed_unless_only_its_siblings_remain()
         ([team.root(), site.authority.root(), child.root()].concat(), child.root(), true),
         (site.authority.root(), site.authority.root(), true),
     ] {
-        fs::write(site.roots(), [squad.root(), squad.list(3), before].concat()).unwrap();
-        let tls = Tls::builder().roots(site.roots()).build().unwrap();
+        // A process logs a finding about one file only once in 10 s.
+        let roots = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&roots, [squad.root(), squad.list(3), before].concat()).unwrap();
+        let tls = Tls::builder().roots(roots.path().to_owned()).build().unwrap();
 
         let warnings = Warnings::capture();
-        fs::write(site.roots(), after).unwrap();
+        fs::write(&roots, after).unwrap();
         tls.reload().unwrap();
         assert_eq!(warnings.text().contains("revoked certificates work again"), is_missed);
     }
