@@ -107,6 +107,16 @@ impl fmt::Display for Sentence {
     }
 }
 
+/// Returns whether a cluster client has added this part of an error about its attempts. These parts differ from call to call in one
+/// outage, and also reach the errors of handlers as text. Only the log uses this.
+pub(super) fn describes_retries(clause: &str) -> bool {
+    let is_repeat = clause.split(" (×").next().is_some_and(|start| start.ends_with(": the same error"));
+    let starts =
+        ["not retried: ", "gave up after ", "no worker accepted the call", "no worker could be reached"];
+
+    is_repeat || starts.iter().any(|start| clause.starts_with(start))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Sentence, Sentence::*};

@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::MethodId;
+use super::{MethodId, sentence::describes_retries};
 
 /// The number of words at the end of a text that are compared. The root cause is at the end.
 const WORDS_MAX: usize = 64;
@@ -22,8 +22,9 @@ pub(crate) struct Wording {
 
 impl Wording {
     pub(crate) fn of(text: &str) -> Self {
-        let words =
-            text.rsplit([' ', '\n', '"', '(', ')', ':', ',', '=', '/']).filter(|word| !word.is_empty());
+        let clauses = text.rsplit("; ").filter(|clause| !describes_retries(clause));
+        let words = clauses.flat_map(|clause| clause.rsplit([' ', '\n', '"', '(', ')', ':', ',', '=', '/']));
+        let words = words.filter(|word| !word.is_empty() && !word.starts_with('×'));
         let mut wording = Self { common: Vec::new(), plain_max: 0, numbers_max: 0, cause: 0 };
         let mut cause = DefaultHasher::new();
 
@@ -83,5 +84,21 @@ impl Wording {
 
     fn has(&self, word: &MethodId) -> bool {
         self.common.binary_search(word).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_attempts_makes_no_new_error_but_a_further_cause_does() {
+        let first = "a: the store is unavailable";
+        let is_known = |rest: &str| Wording::of(first).covers(&Wording::of(&format!("{first}{rest}")));
+
+        assert!(is_known(" (×3); gave up after 3 attempts"));
+        assert!(is_known("; b at 10.0.0.2:7001: the same error (×2); gave up after 3 attempts"));
+        assert!(is_known("; b at 10.0.0.2:7001: the same error; not retried: the deadline is too close"));
+        assert!(!is_known("; b: the certificate has expired; gave up after 2 attempts"));
     }
 }
