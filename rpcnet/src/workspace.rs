@@ -90,7 +90,7 @@ pub use crate::{
 };
 
 // Telemetry. `rpcnet-cluster` creates a span per call and per attempt, and reports the errors of a server in
-// the status of its node. A stream that ends at its deadline is no failed attempt.
+// the status of its node. A stream that ends at its deadline does not count as a failed attempt.
 pub use crate::telemetry::{
     errors::ErrorSample,
     metrics::STREAM_ERROR,

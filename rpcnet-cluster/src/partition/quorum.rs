@@ -139,7 +139,7 @@ pub(crate) struct QuorumTracker {
     /// This node's side holds the quorum as far as known. While this node needs contact after a pause, the published quorum is
     /// not held.
     pub(crate) is_on_quorum_side: bool,
-    /// How often `is_on_quorum_side` became `false`.
+    /// The number of times that `is_on_quorum_side` became `false`.
     losses: u64,
     satisfied_since: Option<Instant>,
 }

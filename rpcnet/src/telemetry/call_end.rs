@@ -37,7 +37,7 @@ struct ClientCall {
     started_at: Instant,
     /// The time left of the handler that makes the call.
     handler_timeout: Timeout,
-    /// That of the call itself, if it has streams.
+    /// The timeout of the call itself, if it has streams.
     stream_timeout: Timeout,
 }
 

@@ -247,7 +247,7 @@ impl Outcome {
         }
     }
 
-    /// Returns whether this is an end of a stream that is no failure, and therefore no status code of its call.
+    /// Returns whether a stream has completed or reached its deadline. These outcomes are not status codes of its call.
     pub(super) fn is_stream_end(self) -> bool {
         matches!(self, Self::StreamComplete | Self::StreamExpired)
     }

@@ -32,7 +32,7 @@ impl Timeout {
     }
 
     /// Returns whether a stream has ended because the deadline of its own call has passed. That is the usual end of a subscription with a
-    /// timeout, so it is no failure. An earlier timeout, such as that of a dependency, is one.
+    /// timeout, so it does not count as a failure. An earlier timeout, such as that of a dependency, does.
     pub fn is_stream_expiry(self, started_at: Instant, status: &Status) -> bool {
         status.reason() == Reason::DeadlineExceeded && self.is_used_up(started_at)
     }

@@ -26,7 +26,7 @@ pub struct ListSection {
 }
 
 impl PemText {
-    /// Returns the lists of the file. Of the remains outside of them, it returns only the first.
+    /// Returns the lists of the file. If there are several damaged parts outside of them, it returns only the first.
     pub fn list_sections(&self) -> Vec<ListSection> {
         let bytes = self.bytes();
         let (mut sections, mut remains, mut start) = (Vec::new(), None, 0);

@@ -139,8 +139,8 @@ impl RevocationList {
             && orders.iter().any(|order| order.is_gt())
     }
 
-    /// A delta list omits the entries of its base. Returns whether that base is no later than that of `earlier`, or than a full list
-    /// among `present`.
+    /// A delta list omits the entries of its base. Returns whether the base of `earlier`, or a full list among `present`, is at least
+    /// as new as that base.
     pub(super) fn leaves_no_gap(&self, earlier: &Self, present: &[&Self]) -> bool {
         let is_base = |list: &&Self| {
             list.base.is_none()

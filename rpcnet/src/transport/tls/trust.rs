@@ -49,7 +49,7 @@ pub(super) struct Trust {
     /// Whether one of the roots was created for development.
     pub(super) is_development: bool,
     pub(super) lists: Lists,
-    /// Whether each of `roots` is revoked. Of two certificates with one name and key, only one may be.
+    /// Whether each of `roots` is revoked. Two certificates with one name and key can differ in this.
     revoked_roots: Vec<bool>,
     issuers: Vec<(Authority, Vec<u8>)>,
     unchecked_issuer: Option<TlsProblem>,
