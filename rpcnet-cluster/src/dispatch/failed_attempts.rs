@@ -182,3 +182,42 @@ impl Error for FailedAttempts {
         Some(self.attempts.last()?.status.cause()?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rpcnet::workspace::Sentence;
+
+    use super::{GiveUpReason::*, *};
+
+    #[test]
+    fn the_log_recognizes_each_clause_about_attempts() {
+        let reasons = [
+            NotRetryable,
+            MayHaveRun,
+            StillRunning,
+            AttemptsExhausted,
+            BudgetExhausted,
+            DeadlineExceeded,
+            StreamConsumed,
+            NoWorkers,
+        ];
+        for cause in [Reason::ConnectFailed, Reason::TooManyCalls] {
+            let status = Status::new(cause, Executed::No, "it failed");
+            let attempts = ["a", "b", "b"].map(|label| FailedAttempt {
+                worker: NodeId::from_bytes([1; 16]),
+                label: label.into(),
+                addr: SocketAddr::from(([10, 0, 0, 1], 7001)),
+                elapsed: Duration::ZERO,
+                status: status.clone(),
+            });
+            let attempts = FailedAttempts { attempts: attempts.into(), omitted: 12 };
+
+            for reason in reasons {
+                let error = attempts.clone().into_status(status.clone(), reason);
+                let clauses = error.message().split("; ");
+                let causes = Vec::from_iter(clauses.filter(|clause| !Sentence::describes_retries(clause)));
+                assert_eq!(causes, ["a: it failed"], "{reason:?}");
+            }
+        }
+    }
+}

@@ -99,22 +99,33 @@ impl Sentence {
         }
         Some(list.split(", ").collect())
     }
+
+    /// Returns whether a cluster client has added this part of an error about its attempts. These parts differ from call to call in one
+    /// outage, and also reach the errors of handlers as text, so the log ignores them when it compares errors.
+    pub fn describes_retries(clause: &str) -> bool {
+        const STARTS: [&str; 6] = [
+            "not retried: ",
+            "after # attempts",
+            "gave up after # attempts",
+            "no worker accepted the call in # attempts",
+            "no worker could be reached in # attempts",
+            "# attempts before the last one omitted",
+        ];
+        let starts_with = |pattern: &str| {
+            let (before, after) = pattern.split_once('#').unwrap_or((pattern, ""));
+            let rest = clause.strip_prefix(before);
+            rest.is_some_and(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with(after))
+        };
+        let is_repeat = clause.split(" (×").next().is_some_and(|start| start.ends_with(": the same error"));
+
+        is_repeat || STARTS.into_iter().any(starts_with)
+    }
 }
 
 impl fmt::Display for Sentence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.text())
     }
-}
-
-/// Returns whether a cluster client has added this part of an error about its attempts. These parts differ from call to call in one
-/// outage, and also reach the errors of handlers as text. Only the log uses this.
-pub(super) fn describes_retries(clause: &str) -> bool {
-    let is_repeat = clause.split(" (×").next().is_some_and(|start| start.ends_with(": the same error"));
-    let starts =
-        ["not retried: ", "gave up after ", "no worker accepted the call", "no worker could be reached"];
-
-    is_repeat || starts.iter().any(|start| clause.starts_with(start))
 }
 
 #[cfg(test)]

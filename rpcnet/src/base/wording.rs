@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::{MethodId, sentence::describes_retries};
+use super::{MethodId, Sentence};
 
 /// The number of words at the end of a text that are compared. The root cause is at the end.
 const WORDS_MAX: usize = 64;
@@ -22,7 +22,7 @@ pub(crate) struct Wording {
 
 impl Wording {
     pub(crate) fn of(text: &str) -> Self {
-        let clauses = text.rsplit("; ").filter(|clause| !describes_retries(clause));
+        let clauses = text.rsplit("; ").filter(|clause| !Sentence::describes_retries(clause));
         let words = clauses.flat_map(|clause| clause.rsplit([' ', '\n', '"', '(', ')', ':', ',', '=', '/']));
         let words = words.filter(|word| !word.is_empty() && !word.starts_with('×'));
         let mut wording = Self { common: Vec::new(), plain_max: 0, numbers_max: 0, cause: 0 };
@@ -99,6 +99,8 @@ mod tests {
         assert!(is_known(" (×3); gave up after 3 attempts"));
         assert!(is_known("; b at 10.0.0.2:7001: the same error (×2); gave up after 3 attempts"));
         assert!(is_known("; b at 10.0.0.2:7001: the same error; not retried: the deadline is too close"));
+        assert!(is_known(" (×2); after 2 attempts"));
+        assert!(!is_known("; after the charge, the stock was gone"));
         assert!(!is_known("; b: the certificate has expired; gave up after 2 attempts"));
     }
 }
