@@ -214,9 +214,8 @@ mod tests {
 
             for reason in reasons {
                 let error = attempts.clone().into_status(status.clone(), reason);
-                let clauses = error.message().split("; ");
-                let causes = Vec::from_iter(clauses.filter(|clause| !Sentence::describes_retries(clause)));
-                assert_eq!(causes, ["a: it failed"], "{reason:?}");
+                let rest = String::from_iter(error.message().split("; ").map(Sentence::without_retries));
+                assert_eq!(rest, "a: it failed (×2)", "{reason:?}");
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Those releases both send and read these sentences, so none may change. Give a new error a [`Reason`](super::Reason) instead.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
 use super::Status;
 
@@ -100,26 +100,41 @@ impl Sentence {
         Some(list.split(", ").collect())
     }
 
-    /// Returns whether a cluster client has added this part of an error about its attempts. These parts differ from call to call in one
-    /// outage, and also reach the errors of handlers as text, so the log ignores them when it compares errors.
-    pub fn describes_retries(clause: &str) -> bool {
-        const STARTS: [&str; 6] = [
-            "not retried: ",
-            "after # attempts",
-            "gave up after # attempts",
-            "no worker accepted the call in # attempts",
-            "no worker could be reached in # attempts",
-            "# attempts before the last one omitted",
-        ];
-        let starts_with = |pattern: &str| {
-            let (before, after) = pattern.split_once('#').unwrap_or((pattern, ""));
-            let rest = clause.strip_prefix(before);
-            rest.is_some_and(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with(after))
-        };
-        let is_repeat = clause.split(" (×").next().is_some_and(|start| start.ends_with(": the same error"));
-
-        is_repeat || STARTS.into_iter().any(starts_with)
+    /// Removes from the start of a clause what a cluster client says about its attempts. This differs from call to call in one outage,
+    /// so the log ignores it when it compares errors. The rest stays, because a handler can continue the text with its own cause.
+    pub fn without_retries(clause: &str) -> &str {
+        let phrase = || RETRY_PHRASES.into_iter().find_map(|phrase| strip_phrase(clause, phrase));
+        strip_repeat(clause).or_else(phrase).unwrap_or(clause)
     }
+}
+
+/// The phrases with which a cluster client ends its list of attempts. `#` stands for a number.
+const RETRY_PHRASES: [&str; 10] = [
+    "# attempts before the last one omitted",
+    "after # attempts",
+    "gave up after # attempts",
+    "no worker accepted the call in # attempts",
+    "no worker could be reached in # attempts",
+    "not retried: it may have run, and its method is not marked `#[rpc(idempotent)]`",
+    "not retried: it may still be running, and could overwrite a later write",
+    "not retried: more of the request stream was already sent than the client keeps (512 KiB)",
+    "not retried: this client already retries too many calls (retry_budget_exhausted)",
+    "not retried: the deadline is too close",
+];
+
+fn strip_phrase<'a>(clause: &'a str, phrase: &str) -> Option<&'a str> {
+    let Some((before, after)) = phrase.split_once("# ") else { return clause.strip_prefix(phrase) };
+
+    let rest = clause.strip_prefix(before)?.trim_start_matches(|c: char| c.is_ascii_digit());
+    rest.strip_prefix(' ')?.strip_prefix(after)
+}
+
+/// Removes an attempt that has failed like the one before it, such as `b at 10.0.0.2:7001: the same error`.
+fn strip_repeat(clause: &str) -> Option<&str> {
+    let (worker, rest) = clause.split_once(": the same error")?;
+    let (_, addr) = worker.rsplit_once(" at ")?;
+
+    addr.parse::<SocketAddr>().is_ok().then_some(rest)
 }
 
 impl fmt::Display for Sentence {

@@ -22,7 +22,7 @@ pub(crate) struct Wording {
 
 impl Wording {
     pub(crate) fn of(text: &str) -> Self {
-        let clauses = text.rsplit("; ").filter(|clause| !Sentence::describes_retries(clause));
+        let clauses = text.rsplit("; ").map(Sentence::without_retries);
         let words = clauses.flat_map(|clause| clause.rsplit([' ', '\n', '"', '(', ')', ':', ',', '=', '/']));
         let words = words.filter(|word| !word.is_empty() && !word.starts_with('×'));
         let mut wording = Self { common: Vec::new(), plain_max: 0, numbers_max: 0, cause: 0 };
@@ -100,7 +100,23 @@ mod tests {
         assert!(is_known("; b at 10.0.0.2:7001: the same error (×2); gave up after 3 attempts"));
         assert!(is_known("; b at 10.0.0.2:7001: the same error; not retried: the deadline is too close"));
         assert!(is_known(" (×2); after 2 attempts"));
-        assert!(!is_known("; after the charge, the stock was gone"));
         assert!(!is_known("; b: the certificate has expired; gave up after 2 attempts"));
+    }
+
+    #[test]
+    fn a_cause_beside_words_about_attempts_makes_a_new_error() {
+        let forms = [
+            "gave up after 3 attempts: CAUSE",
+            "a: no stock; after 2 attempts, and the refund has failed: CAUSE",
+            "a: no stock; not retried: the deadline is too close, and CAUSE",
+            "a: no stock; b at 10.0.0.2:7001: the same error (×2), and CAUSE",
+            "not retried: CAUSE",
+            "CAUSE: the same error",
+        ];
+        for form in forms {
+            let [first, second] =
+                ["card declined", "disk full"].map(|cause| Wording::of(&form.replace("CAUSE", cause)));
+            assert!(!first.covers(&second), "{form}");
+        }
     }
 }
