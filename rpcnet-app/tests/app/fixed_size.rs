@@ -221,6 +221,24 @@ async fn a_rollout_without_surplus_keeps_two_writers_also_from_the_default_rule(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_returning_node_merges_only_when_its_last_link_works_again() {
+    let (cluster, warnings) = (TestCluster::new(1), Warnings::capture());
+    let workers = start_all(&cluster, 3, &["a", "b", "c"]).await;
+    workers[2].cut_off();
+    sleep(RECOVERY_TIME).await;
+
+    cluster.heal();
+    cluster.network().disconnect(workers[0].ip(), workers[2].ip());
+    sleep(2 * RECOVERY_TIME).await;
+    assert_eq!((count_writers(&workers[..2]), count_writers(&workers[2..])), (2, 0));
+    assert_contains(warnings.text(), &["has not finished merging"]);
+
+    cluster.heal();
+    sleep(RECOVERY_TIME).await;
+    assert_eq!(count_writers(&workers), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_wrong_size_shows_in_the_log_and_in_why() {
     for (size, text) in [(2, "reaches 3 nodes, but the cluster size is 2"), (7, "3 of 7 nodes are reachable")]
     {
