@@ -39,8 +39,8 @@ async fn load_stock() -> StockService {
 // ANCHOR: app
 /// `main` calls `stock_app(App::from_env()?).await?.run().await`.
 async fn stock_app(settings: AppBuilder) -> rpcnet::Result<App> {
-    let app = settings.handle_signals().bind().await?;
     let stock = load_stock().await; // takes 10 s
+    let app = settings.bind().await?;
     Ok(app.service(StockServer::new(stock)))
 }
 // ANCHOR_END: app
