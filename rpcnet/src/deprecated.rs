@@ -1,4 +1,4 @@
-//! The names of release `2b7d8f3`, as aliases and forwarders. Each warning contains the new name.
+//! The names of release 0.1, as aliases and forwarders. Each warning contains the new name.
 //!
 //! The crate re-exports `root`. The aliases of other public modules are in those modules.
 

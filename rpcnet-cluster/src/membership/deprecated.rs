@@ -1,4 +1,4 @@
-//! The names that this module had in release `2b7d8f3`.
+//! The names that this module had in release 0.1.
 //!
 //! `Identity` is missing: it would be ambiguous in a program that imports both `rpcnet::*` and `membership::*`.
 

@@ -1,4 +1,4 @@
-//! Generates `XClient::local`, the name of `XClient::in_process` in release `2b7d8f3`.
+//! Generates `XClient::local`, the name of `XClient::in_process` in release 0.1.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -1,7 +1,7 @@
 //! The HTTP client for which a node sends a keyed or routed call.
 //!
 //! It travels as metadata, and counts only with a mark in the head of the call. Any RPC client can send the metadata to a server of
-//! release `92f950c`, whose handler may pass it on with the identity of that server. No handler can pass the mark on.
+//! release 0.2.0, whose handler may pass it on with the identity of that server. No handler can pass the mark on.
 
 use std::sync::Arc;
 

@@ -298,7 +298,7 @@ impl Request {
         self.fingerprint != 0 && self.options.get_named_codec() == Some(true)
     }
 
-    /// Release `92f950c` has neither the named codec nor plain JSON. It would read the base64 of bytes as the bytes, and run
+    /// Release 0.2.0 has neither the named codec nor plain JSON. It would read the base64 of bytes as the bytes, and run
     /// the call of an HTTP client with the permissions of this node.
     #[cold]
     fn adapt_to_old_release(&mut self) -> Result<(), Status> {

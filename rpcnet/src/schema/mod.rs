@@ -185,7 +185,7 @@ pub struct ServiceSchema {
     /// Written only to a detailed file, for the same reason.
     #[serde(skip)]
     details: Unwritten<Option<Details>>,
-    /// The types according to `#[rpc_trait(schemars)]`. Release `92f950c` ignores them.
+    /// The types according to `#[rpc_trait(schemars)]`. Release 0.2.0 ignores them.
     #[serde(default, skip_serializing_if = "is_default")]
     plain: Option<plain::StoredModel>,
 }

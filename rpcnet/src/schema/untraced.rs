@@ -1,6 +1,6 @@
 //! Recognizes differences between two schemas that come only from an incomplete trace.
 //!
-//! A trace stops at a type that accepts no sample value, and the parts after it stay unknown. Release `92f950c` stops at more types
+//! A trace stops at a type that accepts no sample value, and the parts after it stay unknown. Release 0.2.0 stops at more types
 //! than later ones, such as at each enum with `tag`. Its schema can therefore differ from a later one of the same service.
 
 use std::collections::BTreeSet;

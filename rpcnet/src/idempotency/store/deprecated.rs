@@ -1,4 +1,4 @@
-//! The names that this module had in release `2b7d8f3`.
+//! The names that this module had in release 0.1.
 
 #[doc(hidden)]
 pub use crate::idempotency::interface::RecordStore as Store;

@@ -222,7 +222,7 @@ mod tests {
         );
     }
 
-    /// The values are the output of this test in `92f950c`. Stores contain such hashes, so they must never change.
+    /// The values are the output of this test in release 0.2.0. Stores contain such hashes, so they must never change.
     #[test]
     fn hashes_equal_those_of_92f950c() {
         let secret = HashSecret::from_store(*b"0123456789abcdef");

@@ -76,7 +76,7 @@ impl StoredResponse {
         self.kind != ResponseKind::Ok
     }
 
-    /// Returns whether the response starts with [`Codec::JSON_PREFIX`]. Those that `2b7d8f3` has stored do not.
+    /// Returns whether the response starts with [`Codec::JSON_PREFIX`]. Those that release 0.1 has stored do not.
     pub(crate) fn is_json(&self) -> bool {
         Codec::of_message(&self.bytes) == Codec::Json
     }

@@ -173,7 +173,7 @@ impl<'t> RecordTransaction<'t> {
             }
             self.remove_from_ended(record, &row)?;
 
-            // The record keeps the fingerprint of the first call, by which `92f950c` recognizes its retries.
+            // The record keeps the fingerprint of the first call, by which release 0.2.0 recognizes its retries.
             let fingerprint =
                 if has_former_fingerprint(&row, claim) { self.insert_value(claim)? } else { row.fingerprint };
             // It also stays in the share that counts it, which can be another one if an earlier release has written it.
@@ -310,7 +310,7 @@ impl<'t> RecordTransaction<'t> {
         stale.into_iter().try_for_each(|record| self.remove_journal(record))
     }
 
-    /// Rebuilds the lists per caller after `2b7d8f3` has used the file. That release has no list for callers without an identity.
+    /// Rebuilds the lists per caller after release 0.1 has used the file. That release has no list for callers without an identity.
     fn repair_ended_by_caller(&mut self) -> Result<(), RedbError> {
         if self.ended_by_caller.len()? == self.ended.len()? {
             return Ok(());

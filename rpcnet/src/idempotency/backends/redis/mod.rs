@@ -227,7 +227,7 @@ impl RedisInner {
         Ok(())
     }
 
-    /// Completes an index that release `2b7d8f3` does not write. Works in batches, because a script blocks Redis.
+    /// Completes an index that release 0.1 does not write. Works in batches, because a script blocks Redis.
     async fn index_anonymous_records(&self) -> Result<(), StoreError> {
         let mut cursor = 0;
         loop {

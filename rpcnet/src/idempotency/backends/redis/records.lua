@@ -426,7 +426,7 @@ local function share_of(count)
     return math.max(math.min(math.floor(left * OPEN_PERCENT / 100), caller_entries_max), caller_entries_min)
 end
 
--- Returns the number of records of a caller. At the limit, first corrects it: evictions and release 2b7d8f3 remove records without
+-- Returns the number of records of a caller. At the limit, first corrects it: evictions and release 0.1 remove records without
 -- updating `ended:<caller>`.
 local function count_records(caller)
     local count, ended_set = entries_of(caller), key('ended:' .. caller)
@@ -502,7 +502,7 @@ end
 
 -- `rerun` is 0 if a request with an unknown outcome must not run, 1 if it may, and 2 if it may run only without a record.
 -- For a retry, `first_attempt` is its age, which lacks the time that the command was in transit, or `@` and its time by this clock.
--- The further arguments are the ids that release 2b7d8f3 can have given to the record.
+-- The further arguments are the ids that release 0.1 can have given to the record.
 local function claim(caller, fingerprint, first_attempt, rerun, token, former_fingerprint, value_fingerprint, ...)
     -- The command was delayed, and its server no longer waits for the reply.
     if is_released(token) then return { 'released' } end
@@ -531,7 +531,7 @@ local function claim(caller, fingerprint, first_attempt, rerun, token, former_fi
         if state == RESPONSE_DISCARDED then return { 'response_discarded' } end
         if rerun ~= '1' then return { 'outcome_unknown' } end
         remove_from_ended(id, row[3])
-        -- Otherwise the record keeps the fingerprint of the first call, by which release 92f950c recognizes its retries.
+        -- Otherwise the record keeps the fingerprint of the first call, by which release 0.2.0 recognizes its retries.
         if is_former then return set_running(row[3], token, '1', fingerprint_fields(fingerprint, value_fingerprint)) end
         return set_running(row[3], token, '1')
     end
@@ -696,7 +696,7 @@ local function check(history_of_server)
     return { 'checked', integer(entries), integer(bytes), complete_for, lost_at, cause, history, can_evict and '1' or '0', room() }
 end
 
--- Adds a batch of the records of callers without an identity to `ended:0`, which release 2b7d8f3 does not write. Returns the
+-- Adds a batch of the records of callers without an identity to `ended:0`, which release 0.1 does not write. Returns the
 -- cursor of the next batch, or 0 at the end.
 local function index_anonymous(cursor)
     local listed = redis.call('ZCARD', key('ended:0')) + redis.call('ZCARD', key('running'))

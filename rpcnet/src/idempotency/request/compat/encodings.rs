@@ -1,4 +1,4 @@
-//! The codecs of release `2b7d8f3`, whose arguments and responses are in the records of keyed calls.
+//! The codecs of release 0.1, whose arguments and responses are in the records of keyed calls.
 //!
 //! This code uses the erased serializer and the trace of a type. The crates of these codecs would be compiled for all types of
 //! all methods.
@@ -26,7 +26,7 @@ pub(super) enum LegacyCodec {
 impl LegacyCodec {
     pub(super) const ALL: [Self; 3] = [Self::Bincode, Self::Postcard, Self::Json];
 
-    /// Returns the bytes that clients of `2b7d8f3` can have sent for the arguments in `message`.
+    /// Returns the bytes that clients of release 0.1 can have sent for the arguments in `message`.
     pub(super) fn encodings(layout: &Layout, message: &[u8]) -> Vec<(Self, Vec<u8>)> {
         let mut encodings = Vec::new();
         // The client's own bytes also match if the server has other types than the client.

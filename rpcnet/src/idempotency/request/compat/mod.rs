@@ -1,7 +1,7 @@
-//! Finds the records that release 0.1 (`2b7d8f3`) has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store. Other code
+//! Finds the records that release 0.1 has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store. Other code
 //! of the server uses only the [`BinaryWriter`] of this folder.
 //!
-//! | part of a record | in `2b7d8f3` | in later releases |
+//! | part of a record | in release 0.1 | in later releases |
 //! |---|---|---|
 //! | caller in the id | only the identity of the connection | also the identity from a layer, or the subject of a certificate |
 //! | method in the id | its name | its first alias, if it has one |
@@ -46,7 +46,7 @@ pub(super) struct LegacyLookup {
     pub(super) has_same_identity: bool,
 }
 
-/// Returns the other ids that `2b7d8f3` can have given to the record of `key`.
+/// Returns the other ids that release 0.1 can have given to the record of `key`.
 pub(super) fn former_records(
     secret: HashSecret,
     key: RequestKey<'_>,
