@@ -38,8 +38,8 @@ impl Exclusions {
         warn!(
             node = ?local.id,
             ?from,
-            "the other nodes had marked this node as failed and continued without it; it accepts no writes until its data is \
-             reconciled"
+            "the other nodes had marked this node as failed and continued without it; it holds no quorum until it has merged \
+             with them"
         );
     }
 }
