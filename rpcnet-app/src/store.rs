@@ -64,6 +64,11 @@ pub(crate) fn is_replaced(earlier: Option<Arc<dyn RecordStore>>, server: &Server
     earlier.is_none_or(|earlier| !Arc::ptr_eq(&earlier, &current))
 }
 
+/// Returns whether the server has got other limits for its records in memory than `earlier`, unless those were the defaults.
+pub(crate) fn are_limits_replaced(earlier: CacheLimits, server: &ServerBuilder) -> bool {
+    earlier != CacheLimits::default() && earlier != server.configured_cache_limits()
+}
+
 /// Returns whether the store can have records of an earlier process that no other worker can read.
 pub(crate) fn has_own_records(store: &dyn RecordStore) -> bool {
     store.renew_interval().is_none() && store.stats().is_none_or(|stats| stats.entries > 0)

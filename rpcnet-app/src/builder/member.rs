@@ -186,6 +186,7 @@ impl AppBuilder {
         }
 
         let from_variable = server.configured_store();
+        let limits_of_variable = server.configured_cache_limits();
         let mut server =
             self.server_settings.drain(..).fold(server, |server, configure| configure.into_inner()(server));
         if self.environment.store_url.is_some() && store::is_replaced(from_variable, &server) {
@@ -193,6 +194,10 @@ impl AppBuilder {
             tracing::warn!(
                 "`with_server` has replaced the store of RPCNET_STORE, so the settings in its URL have no effect; remove one of the \
                  two stores"
+            );
+        } else if store::are_limits_replaced(limits_of_variable, &server) {
+            tracing::warn!(
+                "`cache_limits` in `with_server` has replaced the settings of RPCNET_STORE; set the limits in one place"
             );
         }
 

@@ -92,6 +92,20 @@ async fn a_store_in_code_causes_a_warning_only_if_the_variable_is_set() {
 }
 
 #[tokio::test]
+async fn limits_in_code_cause_a_warning_only_if_they_replace_those_of_the_variable() {
+    let mut limits = rpcnet::CacheLimits::default();
+    limits.window = std::time::Duration::from_secs(60);
+
+    for (url, count) in [("", 0), ("memory", 0), ("memory?window=1m", 0), ("memory?window=1h", 1)] {
+        let warnings = Warnings::capture();
+        let settings = app(&[("RPCNET_STORE", url)]).with_server(move |server| server.cache_limits(limits));
+        let _worker = settings.bind().await.unwrap();
+
+        assert_eq!(warnings.lines_with("has replaced the settings of RPCNET_STORE").len(), count, "{url}");
+    }
+}
+
+#[tokio::test]
 async fn without_postgres_the_error_names_the_variable() {
     for worker in [app(&[]).bind().await.unwrap(), app(&[]).join().await.unwrap()] {
         assert_contains(worker.postgres_store().unwrap_err(), &["set RPCNET_STORE to `postgres://"]);

@@ -454,6 +454,12 @@ impl ServerBuilder {
         self.settings.store.clone()
     }
 
+    /// Returns the limits for records in memory, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn configured_cache_limits(&self) -> CacheLimits {
+        self.settings.cache
+    }
+
     /// Returns whether the transport rejects clients without credentials, for `rpcnet-http`.
     #[doc(hidden)]
     pub fn requires_credentials(&self) -> bool {
