@@ -16,13 +16,18 @@ fn new(folder: &Path, arguments: &[&str]) -> Output {
     Output::of(rpcnet(&["new"]).args(arguments).current_dir(folder))
 }
 
-/// Returns the dependencies on RpcNet as cargo reads them in the folder of the project.
-fn dependencies(project: &Path) -> Vec<Value> {
+/// Returns the packages as cargo reads them in the folder of the project.
+fn packages(project: &Path) -> Vec<Value> {
     let arguments = ["metadata", "--no-deps", "--offline", "--format-version=1"];
     let metadata =
         Output::of(Command::new(env!("CARGO")).args(arguments).current_dir(project)).expect(0, &[]).json();
 
-    let packages = metadata["packages"].as_array().unwrap();
+    metadata["packages"].as_array().unwrap().clone()
+}
+
+/// Returns the dependencies on RpcNet.
+fn dependencies(project: &Path) -> Vec<Value> {
+    let packages = packages(project);
     let all = packages.iter().flat_map(|package| package["dependencies"].as_array().unwrap());
     let own =
         Vec::from_iter(all.filter(|other| other["name"].as_str().unwrap().starts_with("rpcnet")).cloned());
@@ -62,6 +67,19 @@ fn the_project_takes_rpcnet_from_the_repository_and_has_its_name() {
         fs::read_to_string(project.join("src/main.rs")).unwrap(),
         include_str!("../../template/src/main.rs")
     );
+}
+
+#[test]
+fn cargo_run_has_one_program_to_start_after_a_second_one_was_added() {
+    let folder = tempfile::tempdir().unwrap();
+    new(folder.path(), &["web-shop", "--git", URL]).expect(0, &[]);
+
+    let project = folder.path().join("web-shop");
+    fs::create_dir(project.join("src/bin")).unwrap();
+    fs::write(project.join("src/bin/caller.rs"), "fn main() {}").unwrap();
+
+    let package = packages(&project).into_iter().find(|package| package["name"] == "web-shop").unwrap();
+    assert_eq!(package["default_run"], "web-shop");
 }
 
 #[test]
