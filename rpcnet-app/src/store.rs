@@ -64,9 +64,10 @@ pub(crate) fn is_replaced(earlier: Option<Arc<dyn RecordStore>>, server: &Server
     earlier.is_none_or(|earlier| !Arc::ptr_eq(&earlier, &current))
 }
 
-/// Returns whether the server has got other limits for its records in memory than `earlier`, unless those were the defaults.
-pub(crate) fn are_limits_replaced(earlier: CacheLimits, server: &ServerBuilder) -> bool {
-    earlier != CacheLimits::default() && earlier != server.configured_cache_limits()
+/// Returns whether `url` has set the limits `earlier` for records in memory, and the server has got other ones.
+pub(crate) fn are_limits_replaced(url: &str, earlier: CacheLimits, server: &ServerBuilder) -> bool {
+    let has_memory_settings = server.configured_store().is_none() && url.contains('?');
+    has_memory_settings && earlier != server.configured_cache_limits()
 }
 
 /// Returns whether the store can have records of an earlier process that no other worker can read.

@@ -189,13 +189,14 @@ impl AppBuilder {
         let limits_of_variable = server.configured_cache_limits();
         let mut server =
             self.server_settings.drain(..).fold(server, |server, configure| configure.into_inner()(server));
-        if self.environment.store_url.is_some() && store::is_replaced(from_variable, &server) {
+        let url = self.environment.store_url.as_deref();
+        if url.is_some() && store::is_replaced(from_variable, &server) {
             self.store = TypedStore::default();
             tracing::warn!(
                 "`with_server` has replaced the store of RPCNET_STORE, so the settings in its URL have no effect; remove one of the \
                  two stores"
             );
-        } else if store::are_limits_replaced(limits_of_variable, &server) {
+        } else if url.is_some_and(|url| store::are_limits_replaced(url, limits_of_variable, &server)) {
             tracing::warn!(
                 "`cache_limits` in `with_server` has replaced the settings of RPCNET_STORE; set the limits in one place"
             );

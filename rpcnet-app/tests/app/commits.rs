@@ -96,7 +96,9 @@ async fn limits_in_code_cause_a_warning_only_if_they_replace_those_of_the_variab
     let mut limits = rpcnet::CacheLimits::default();
     limits.window = std::time::Duration::from_secs(60);
 
-    for (url, count) in [("", 0), ("memory", 0), ("memory?window=1m", 0), ("memory?window=1h", 1)] {
+    let cases =
+        [("", 0), ("memory", 0), ("memory?window=1m", 0), ("memory?window=5m", 1), ("memory?window=1h", 1)];
+    for (url, count) in cases {
         let warnings = Warnings::capture();
         let settings = app(&[("RPCNET_STORE", url)]).with_server(move |server| server.cache_limits(limits));
         let _worker = settings.bind().await.unwrap();
