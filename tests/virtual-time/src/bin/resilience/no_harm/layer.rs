@@ -14,13 +14,17 @@ use super::{
 pub(super) struct Guard {
     run: Arc<Run>,
     worker: usize,
-    /// The current second, and the number of calls in it.
-    window: Mutex<(u64, usize)>,
+    calls: Mutex<Window>,
+    /// Streams have their own quota. A drain resumes them on other workers, and the peak rate of the plan lacks these calls.
+    streams: Mutex<Window>,
 }
+
+/// The current second, and the number of calls in it.
+type Window = (u64, usize);
 
 impl Guard {
     pub(super) fn new(run: Arc<Run>, worker: usize) -> Self {
-        Self { run, worker, window: Mutex::default() }
+        Self { run, worker, calls: Mutex::default(), streams: Mutex::default() }
     }
 
     pub(super) fn add_to(self, server: ServerBuilder) -> ServerBuilder {
@@ -47,13 +51,15 @@ impl Guard {
     }
 
     fn limit(&self, method: &str, rate_max: usize) -> Result<(), Status> {
-        if !["Payments/", "Jobs/", "Feed/"].iter().any(|service| method.starts_with(service)) {
-            return Ok(());
-        }
+        let window = match method.split('/').next() {
+            Some("Payments" | "Jobs") => &self.calls,
+            Some("Feed") => &self.streams,
+            _ => return Ok(()),
+        };
         self.run.history.lock().metered += 1;
 
         let second = self.run.epoch.elapsed().as_secs();
-        let mut window = self.window.lock();
+        let mut window = window.lock();
         let count = if window.0 == second { window.1 + 1 } else { 1 };
         *window = (second, count);
 
