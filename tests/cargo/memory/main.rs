@@ -5,6 +5,7 @@
 mod buffers;
 mod decoding;
 mod deployed;
+mod layers;
 mod records;
 
 use std::{env, process::Command, thread};

@@ -10,38 +10,42 @@ use super::{
     trail::{Marks, Trail},
 };
 use crate::{
-    base::{Executed, Reason, Status},
-    call::Response,
+    base::{Executed, Reason},
+    server::routing::handler::HandlerFuture,
 };
 
 /// Passes a keyed call to the layers.
-pub(super) async fn call(stack: Arc<LayerStack>, mut request: ServerRequest) -> Result<Response, Status> {
+pub(super) fn call(stack: Arc<LayerStack>, mut request: ServerRequest) -> HandlerFuture {
     let calls = Arc::clone(&stack.keyed);
     let route = Arc::clone(&request.route);
     let is_admitted = request.pass == Pass::Admitted;
     let mut context = request.context().clone();
     let message = request.request.payload.clone();
     let trail = Arc::clone(request.trail.insert(Trail::new(&stack.identities)));
+    let call = LayeredCall::new(stack, request);
 
-    // The other rejections before the queue must stay quick and cheap. They shed load, deny access, or send the call to another worker.
-    let rejection = match LayeredCall::new(stack, request).await {
-        Err(status)
-            if status.executed() == Executed::No
-                && (is_admitted || status.reason() == Reason::QuotaExceeded) =>
-        {
-            status
+    Box::pin(async move {
+        // The other rejections before the queue must stay quick and cheap. They shed load, deny access, or send the call to another
+        // worker.
+        let rejection = match call.await {
+            Err(status)
+                if status.executed() == Executed::No
+                    && (is_admitted || status.reason() == Reason::QuotaExceeded) =>
+            {
+                status
+            }
+            result => return result,
+        };
+
+        let Marks { mut identities, has_passed, .. } = std::mem::take(&mut *trail.marks());
+        if has_passed {
+            return Err(rejection);
         }
-        result => return result,
-    };
+        if let Some(identity) = identities.pop() {
+            context.set_identity(identity);
+        }
 
-    let Marks { mut identities, has_passed, .. } = std::mem::take(&mut *trail.marks());
-    if has_passed {
-        return Err(rejection);
-    }
-    if let Some(identity) = identities.pop() {
-        context.set_identity(identity);
-    }
-
-    let may_have_run = Box::pin(calls.may_have_record(&route, &context, &message)).await;
-    Err(if may_have_run { rejection.with_earlier_attempt() } else { rejection })
+        let may_have_run = Box::pin(calls.may_have_record(&route, &context, &message)).await;
+        Err(if may_have_run { rejection.with_earlier_attempt() } else { rejection })
+    })
 }

@@ -1,11 +1,14 @@
 //! The future of a call that passes through layers.
 
 use std::{
+    future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
     task::{Context as TaskContext, Poll},
 };
+
+use tower::Service;
 
 use super::{server_request::ServerRequest, stack::LayerStack};
 use crate::{
@@ -31,8 +34,16 @@ impl LayeredCall {
         let context = request.context().clone();
         let tracker = request.tracker.clone();
 
-        // Cloned inside the future, where panics are caught: `clone` is code of the user.
-        let response = async move { stack.service.clone().oneshot(request).await };
+        // The future of each `async fn` that took the request would keep room for it until the end of the call.
+        let response = async move {
+            let tracker = request.tracker.clone();
+            let to_status = |error| tracker.status_from_error(error);
+
+            // Cloned inside the future, where panics are caught: `clone` is code of the user.
+            let mut service = stack.service.clone();
+            poll_fn(|cx| service.poll_ready(cx)).await.map_err(to_status)?;
+            service.call(request).await.map_err(to_status)
+        };
         Self { route, context, tracker, response: Some(Box::pin(response)) }
     }
 }

@@ -24,7 +24,7 @@ use super::{
         route::Route,
     },
 };
-use crate::descriptor::Idempotency;
+use crate::{base::Status, descriptor::Idempotency};
 
 /// Passes an ordinary call to the layers of `ServerBuilder::layer`.
 pub(super) fn call(stack: &Arc<LayerStack>, route: &Arc<Route>, request: ReceivedRequest) -> HandlerFuture {
@@ -32,7 +32,7 @@ pub(super) fn call(stack: &Arc<LayerStack>, route: &Arc<Route>, request: Receive
     let stack = Arc::clone(stack);
 
     if route.idempotency == Idempotency::Keyed {
-        return Box::pin(keyed::call(stack, request));
+        return keyed::call(stack, request);
     }
     Box::pin(LayeredCall::new(stack, request))
 }
@@ -46,15 +46,20 @@ pub(super) fn call_once(
     let request = stack.request(route, request, Pass::Admitted);
     let stack = Arc::clone(stack);
 
-    Box::pin(async move {
-        if request.route.idempotency != Idempotency::Keyed {
-            return LayeredCall::new(stack, request).await;
-        }
+    if route.idempotency != Idempotency::Keyed {
+        return Box::pin(LayeredCall::new(stack, request));
+    }
 
-        // If the call continues at another server, these layers must see it only there.
+    // If the call continues at another server, these layers must see it only there. The check has its own allocation, because a
+    // running call does not need its memory.
+    let check = Box::pin(async move {
         let context = request.context().clone();
         check_stays(&stack.keyed, &request.route, &context, &request.request.payload).await?;
-        Box::pin(keyed::call(stack, request)).await
+        Ok::<_, Status>(keyed::call(stack, request))
+    });
+    Box::pin(async move {
+        let call = check.await?;
+        call.await
     })
 }
 

@@ -10,7 +10,7 @@ use tower::Service;
 use super::server_request::ServerRequest;
 use crate::{
     base::Status,
-    call::{BoxError, ExecutionTracker, Response, ResponseFuture, ready_and_call},
+    call::{BoxError, ExecutionTracker, Response, ResponseFuture},
 };
 
 /// All methods of a server as one `tower::Service`: the service that a layer of
@@ -62,12 +62,6 @@ impl RouterService {
         S::Future: Send + 'static,
     {
         Self(Some(Box::new(service)))
-    }
-
-    /// Waits until the layers are ready, and calls them.
-    pub(super) async fn oneshot(self, request: ServerRequest) -> Result<Response, Status> {
-        let tracker = request.tracker.clone();
-        ready_and_call(self, request, &tracker).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! A call as the layers of a server see it.
 
 use std::{
+    pin::pin,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -198,6 +199,13 @@ impl ServerRequest {
 
     /// Continues the call after all layers have passed it on.
     pub(super) async fn run(self) -> Result<Response, Status> {
+        let (tracker, call) = self.into_call()?;
+        // Pinned, so that the future of `track` needs no room for a copy.
+        tracker.track(pin!(call)).await
+    }
+
+    /// Returns the future that passes the call on. Not `async`, because its variables would take memory until the call ends.
+    fn into_call(self) -> Result<(ExecutionTracker, impl Future<Output = Result<Response, Status>>), Status> {
         self.check_identity()?;
         let Self { route, mut request, memory, shown_payload, tracker, next, .. } = self;
 
@@ -217,8 +225,11 @@ impl ServerRequest {
 
         let expiry = self.credentials_expire_at.map(|at| (at, expiry_code(&request.context)));
         request.items = end_at_expiry(request.items, expiry);
-        let response = tracker.track(async { next(&route, request)?.await }).await?;
-        Ok(Response { items: end_at_expiry(response.items, expiry), ..response })
+        let call = async move {
+            let response = next(&route, request)?.await?;
+            Ok(Response { items: end_at_expiry(response.items, expiry), ..response })
+        };
+        Ok((tracker, call))
     }
 
     /// Records that the layers have passed the call on, and checks the identity that they have set.
