@@ -1,6 +1,6 @@
 //! Attacks with calls that are cancelled, never end, or whose responses are never read.
 
-use std::io;
+use std::{io, time::Duration};
 
 use tokio::time::Instant;
 
@@ -61,10 +61,14 @@ pub(super) fn attacks() -> Vec<Attack> {
             server_limits().queued_bytes_max + server_limits().unsent_bytes_max + calls,
             "`queued_bytes_max`, `unsent_bytes_max`, `calls_max` calls",
         ),
-        attack!("unread-late-answers", "calls", unread_late_answers).with_memory_bound(
-            REQUEST_BYTES_MAX,
-            "three quarters of `request_bytes_max`, and a quarter for the allocator",
-        ),
+        attack!("unread-late-answers", "calls", unread_late_answers)
+            .with_memory_bound(
+                REQUEST_BYTES_MAX,
+                "three quarters of `request_bytes_max`, and a quarter for the allocator",
+            )
+            // Longer than the delay of the responses, and a single round. glibc keeps freed memory per thread, so the peak of a
+            // further round would depend on which threads run it.
+            .with_duration_min(Duration::from_secs(2)),
     ]
 }
 
