@@ -36,12 +36,11 @@ fn layers_need_no_more_memory_than_request_bytes_max_counts_for_them() {
     in_own_process(check_layers);
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn check_layers() {
+fn check_layers() {
     let accept = || AuthorizeLayer::new(|_| Ok(()));
 
     for is_keyed in [false, true] {
-        let without_layers = bytes_per_call(Server::builder(), is_keyed).await;
+        let without_layers = bytes_per_call(Server::builder(), is_keyed);
         let servers = [
             ("one layer", 1, Server::builder().layer(accept())),
             ("two layers", 2, Server::builder().layer(accept()).layer(accept())),
@@ -49,7 +48,7 @@ async fn check_layers() {
         ];
 
         for (name, layers, server) in servers {
-            let needed = bytes_per_call(server, is_keyed).await - without_layers;
+            let needed = bytes_per_call(server, is_keyed) - without_layers;
             let counted = (3 << 10) + 512 * layers;
             assert!(needed <= counted, "{name}, keyed: {is_keyed}: needs {needed} bytes, counts {counted}");
         }
@@ -57,6 +56,9 @@ async fn check_layers() {
 }
 
 /// Returns the memory of a running call in its client and its server.
+///
+/// With its own runtime, so that no timer of an earlier measurement frees memory.
+#[tokio::main(flavor = "current_thread")]
 async fn bytes_per_call(server: ServerBuilder, is_keyed: bool) -> usize {
     let started = Arc::new(Semaphore::new(0));
     let server = server.service(HolderServer::new(Handler(Arc::clone(&started))));
@@ -64,7 +66,6 @@ async fn bytes_per_call(server: ServerBuilder, is_keyed: bool) -> usize {
     let addr = server.local_addr();
     tokio::spawn(server.serve());
     let client = HolderClient::connect(addr).await.unwrap();
-    // A call that ends would free its memory during a later measurement.
     let client = client.with(CallOptions::new().timeout(Duration::from_secs(3600)));
     let before = ALLOCATOR.current_usage();
 

@@ -23,7 +23,7 @@ use tower::{
     util::{MapRequestLayer, MapResponseLayer},
 };
 
-use crate::test_server::TestServer;
+use crate::test_server::{TestServer, wait_for_delivery};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Image {
@@ -273,6 +273,10 @@ trait Files {
     async fn read(&self) -> rpcnet::Result<Bytes>;
 
     async fn read_after(&self, offsets: Streaming<u64>) -> rpcnet::Result<Bytes>;
+
+    /// Never ends.
+    #[rpc(no_cancel)]
+    async fn flush(&self) -> rpcnet::Result<()>;
 }
 
 /// Returns a part of a new buffer for each call.
@@ -304,6 +308,10 @@ impl Files for Disk {
         // The last frame is short, and has a write of its own.
         Ok(Bytes::from_owner(Buffer(vec![7; 4 * (65 << 10) + 100], (offsets, Arc::clone(&self.buffers)))))
     }
+
+    async fn flush(&self) -> rpcnet::Result<()> {
+        std::future::pending().await
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -327,6 +335,27 @@ async fn their_owner_is_dropped_outside_of_the_connection() {
     let (_sender, offsets) = Streaming::channel(1);
 
     assert_eq!(FilesClient::new(channel).read_after(offsets).await.unwrap().len(), 4 * (65 << 10) + 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_connection_frees_its_unsent_responses_while_a_handler_still_runs() {
+    let disk = Disk::default();
+    let (server, channel) = start(|server| server.service(FilesServer::new(disk.clone()))).await;
+    let files = FilesClient::new(channel).with(CallOptions::new().timeout(Duration::from_secs(3600)));
+
+    let flush = |files: FilesClient<_>| async move { files.flush().await };
+    let read = |files: FilesClient<_>| async move { files.read().await };
+    tokio::spawn(flush(files.clone()));
+    let _reads: JoinSet<_> = (0..20).map(|_| read(files.clone())).collect();
+    wait_for_delivery().await;
+    server.network.disconnect([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(Arc::strong_count(&disk.buffers) > 10, "the responses have been sent");
+
+    let limits = Limits::default();
+    tokio::time::sleep(2 * (limits.keepalive_interval + limits.keepalive_timeout)).await;
+    assert_eq!(Arc::strong_count(&disk.buffers), 2);
 }
 
 #[test]
