@@ -89,7 +89,11 @@ struct Shop {
 
 impl Shop {
     async fn start(redis: &RedisNode, settings: &str) -> Self {
-        Self::with_handler(Books::default(), connect(redis, settings).await.unwrap(), charge_and_ship)
+        let store = connect(redis, settings).await.unwrap();
+
+        // A retry counts as older by the delay of a reply, and must not seem to be from before the store was created.
+        redis.command("HSET {rpcnet}:meta forgotten 0");
+        Self::with_handler(Books::default(), store, charge_and_ship)
     }
 
     fn with_handler<F>(
