@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use rpcnet_simulators::orders::{
     durable::events::{Answer, Entry, Event, KeyedStep},
-    services::CHECKOUT,
+    services::{CHECKOUT, PAYMENT, SHIPPING},
 };
 
 use super::plan::MINUTE;
@@ -23,6 +23,8 @@ pub(super) struct Faults {
     pub(super) interruptions: Vec<(usize, Range<Duration>)>,
     /// The time of the outage. Each cause can keep a run from reaching a step, or that step from its service.
     pub(super) outage: Range<Duration>,
+    /// Whether checkout finds a service by trying the workers of a static list. A call can then reach either tier.
+    pub(super) has_static_list: bool,
 }
 
 /// A step that has stayed unanswered for longer than the window.
@@ -97,9 +99,12 @@ impl Faults {
             self.interruptions.iter().any(|(hit, time)| *hit == tier && is_near(time))
         };
 
+        let reached_tiers: &[usize] =
+            if self.has_static_list { &[PAYMENT, SHIPPING] } else { &[called_tier] };
+
         match attempt.answer {
             None => true,
-            Some(Answer::Unknown) => was_hit(CHECKOUT) || was_hit(called_tier),
+            Some(Answer::Unknown) => was_hit(CHECKOUT) || reached_tiers.iter().copied().any(was_hit),
             // Checkout can have failed to store this answer.
             Some(_) => was_hit(CHECKOUT),
         }
@@ -150,6 +155,7 @@ mod tests {
         let faults = Faults {
             interruptions: vec![(STEP.tier, Duration::ZERO..Duration::ZERO)],
             outage: Duration::ZERO..MINUTE * outage_minutes,
+            has_static_list: false,
         };
         let commits = BTreeMap::from_iter(commit_minute.map(|minute| (STEP.id, MINUTE * minute)));
 
@@ -172,5 +178,16 @@ mod tests {
             "payment has answered"
         );
         assert!(judge(&[(0, Unknown), (10, Refused)], 1, None).is_err(), "checkout has asked too late");
+    }
+
+    #[test]
+    fn a_worker_of_another_service_can_lose_an_answer_only_in_a_static_list() {
+        let attempt = Attempt { time: Duration::ZERO..MINUTE, answer: Some(Answer::Unknown) };
+
+        for has_static_list in [false, true] {
+            let interruptions = vec![(PAYMENT, attempt.time.clone())];
+            let faults = Faults { interruptions, has_static_list, ..Faults::default() };
+            assert_eq!(faults.can_have_lost(&attempt, SHIPPING), has_static_list);
+        }
     }
 }

@@ -102,7 +102,8 @@ async fn run_shop(seed: u64, prints_events: bool) -> Outcome {
     shop.stores.iter().for_each(|store| store.set_window(plan.window));
     let (workers, clients) = shop.open().await;
 
-    let run = Run { shop, outage_at: Instant::now() + plan.outage.delay, plan, faults: RefCell::default() };
+    let faults = RefCell::new(Faults { has_static_list: !plan.has_gossip(), ..Faults::default() });
+    let run = Run { shop, outage_at: Instant::now() + plan.outage.delay, plan, faults };
     let place = async |number, mut random: Rng| {
         sleep(BUSY.mul_f64(random.f64())).await;
         let patience = if random.u8(..4) == 0 { BUSY.mul_f64(random.f64()) } else { MINUTE };
