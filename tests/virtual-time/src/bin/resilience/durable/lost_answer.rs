@@ -23,8 +23,8 @@ pub(super) struct Faults {
     pub(super) interruptions: Vec<(usize, Range<Duration>)>,
     /// The time of the outage. Each cause can keep a run from reaching a step, or that step from its service.
     pub(super) outage: Range<Duration>,
-    /// Whether checkout finds a service by trying the workers of a static list. A call can then reach either tier.
-    pub(super) has_static_list: bool,
+    /// The tier whose workers are down or broken during the outage.
+    pub(super) failing_tier: Option<usize>,
 }
 
 /// A step that has stayed unanswered for longer than the window.
@@ -99,12 +99,14 @@ impl Faults {
             self.interruptions.iter().any(|(hit, time)| *hit == tier && is_near(time))
         };
 
-        let reached_tiers: &[usize] =
-            if self.has_static_list { &[PAYMENT, SHIPPING] } else { &[called_tier] };
+        // During a long outage, checkout has a static list, and tries the workers of both services. But the outage of the other
+        // service must not keep a step from its answer.
+        let other_tier = if called_tier == PAYMENT { SHIPPING } else { PAYMENT };
+        let was_other_hit = self.failing_tier != Some(other_tier) && was_hit(other_tier);
 
         match attempt.answer {
             None => true,
-            Some(Answer::Unknown) => was_hit(CHECKOUT) || reached_tiers.iter().copied().any(was_hit),
+            Some(Answer::Unknown) => was_hit(CHECKOUT) || was_hit(called_tier) || was_other_hit,
             // Checkout can have failed to store this answer.
             Some(_) => was_hit(CHECKOUT),
         }
@@ -155,7 +157,7 @@ mod tests {
         let faults = Faults {
             interruptions: vec![(STEP.tier, Duration::ZERO..Duration::ZERO)],
             outage: Duration::ZERO..MINUTE * outage_minutes,
-            has_static_list: false,
+            failing_tier: Some(STEP.tier),
         };
         let commits = BTreeMap::from_iter(commit_minute.map(|minute| (STEP.id, MINUTE * minute)));
 
@@ -181,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_of_another_service_can_lose_an_answer_only_in_a_static_list() {
+    fn a_worker_of_another_service_can_lose_an_answer_unless_the_outage_is_its_own() {
         let attempt = Attempt { time: Duration::ZERO..MINUTE, answer: Some(Answer::Unknown) };
 
-        for has_static_list in [false, true] {
+        for (failing_tier, can_have_lost) in [(SHIPPING, true), (PAYMENT, false)] {
             let interruptions = vec![(PAYMENT, attempt.time.clone())];
-            let faults = Faults { interruptions, has_static_list, ..Faults::default() };
-            assert_eq!(faults.can_have_lost(&attempt, SHIPPING), has_static_list);
+            let faults = Faults { interruptions, failing_tier: Some(failing_tier), ..Faults::default() };
+            assert_eq!(faults.can_have_lost(&attempt, SHIPPING), can_have_lost);
         }
     }
 }

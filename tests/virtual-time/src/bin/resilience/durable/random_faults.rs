@@ -102,8 +102,7 @@ async fn run_shop(seed: u64, prints_events: bool) -> Outcome {
     shop.stores.iter().for_each(|store| store.set_window(plan.window));
     let (workers, clients) = shop.open().await;
 
-    let faults = RefCell::new(Faults { has_static_list: !plan.has_gossip(), ..Faults::default() });
-    let run = Run { shop, outage_at: Instant::now() + plan.outage.delay, plan, faults };
+    let run = Run { shop, outage_at: Instant::now() + plan.outage.delay, plan, faults: RefCell::default() };
     let place = async |number, mut random: Rng| {
         sleep(BUSY.mul_f64(random.f64())).await;
         let patience = if random.u8(..4) == 0 { BUSY.mul_f64(random.f64()) } else { MINUTE };
@@ -157,6 +156,10 @@ impl Run {
         sleep_until(self.outage_at).await;
 
         self.faults.borrow_mut().outage = shop.now()..shop.now() + duration;
+        if let Cause::Down(tier) | Cause::Broken(tier) = cause {
+            self.faults.borrow_mut().failing_tier = Some(tier);
+        }
+
         match cause {
             Cause::Down(_) => {}
             Cause::StoreDown(tier) => {
