@@ -92,7 +92,9 @@ impl Shop {
         let store = connect(redis, settings).await.unwrap();
 
         // A retry counts as older by the delay of a reply, and must not seem to be from before the store was created.
-        redis.command("HSET {rpcnet}:meta forgotten 0");
+        for meta in redis.command("KEYS *:meta").split_whitespace() {
+            redis.command(&format!("HSET {meta} forgotten 0"));
+        }
         Self::with_handler(Books::default(), store, charge_and_ship)
     }
 
