@@ -100,7 +100,7 @@ impl Faults {
         };
 
         // During a long outage, checkout has a static list, and tries the workers of both services. But the outage of the other
-        // service must not keep a step from its answer.
+        // service does not count as the fault that lost an answer.
         let other_tier = if called_tier == PAYMENT { SHIPPING } else { PAYMENT };
         let was_other_hit = self.failing_tier != Some(other_tier) && was_hit(other_tier);
 
