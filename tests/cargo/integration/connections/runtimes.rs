@@ -81,6 +81,7 @@ struct ServerThread {
     redirect: Redirect,
     handler: BenchHandler,
     running: Option<(oneshot::Sender<()>, thread::JoinHandle<()>)>,
+    #[cfg(unix)]
     directory: Option<tempfile::TempDir>,
 }
 
@@ -97,6 +98,7 @@ impl ServerThread {
             redirect,
             handler: BenchHandler::default(),
             running: None,
+            #[cfg(unix)]
             directory: None,
         };
         server.restart();
