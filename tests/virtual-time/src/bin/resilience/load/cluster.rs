@@ -152,21 +152,39 @@ struct Database {
     runs: Arc<Mutex<Runs>>,
 }
 
+impl Database {
+    fn enter_handler(&self, work: Work) -> RunningHandler<'_> {
+        self.runs.lock().record(work, self.running.fetch_add(1, Relaxed) + 1);
+        RunningHandler(&self.running)
+    }
+
+    async fn use_connection(&self, work: Work) -> rpcnet::Result<u64> {
+        let _connection = self.pool.acquire().await?;
+        tokio::time::sleep(Duration::from_millis(work.millis * self.slowness)).await;
+        Ok(work.millis * self.slowness)
+    }
+}
+
 impl Reports for Database {
-    /// The query goes on if its call is cancelled.
+    /// The query goes on if its call is cancelled. It then keeps its connection, but not its slot.
     async fn query(&self, work: Work) -> rpcnet::Result<u64> {
+        let _handler = self.enter_handler(work);
         let database = self.clone();
-        tokio::spawn(async move { database.book(work).await }).await?
+        tokio::spawn(async move { database.use_connection(work).await }).await?
     }
 
     async fn book(&self, work: Work) -> rpcnet::Result<u64> {
-        self.runs.lock().record(work, self.running.fetch_add(1, Relaxed) + 1);
+        let _handler = self.enter_handler(work);
+        self.use_connection(work).await
+    }
+}
 
-        let _connection = self.pool.acquire().await?;
-        tokio::time::sleep(Duration::from_millis(work.millis * self.slowness)).await;
+/// Counts a handler until it returns or is cancelled, which is as long as its call holds a slot.
+struct RunningHandler<'a>(&'a AtomicUsize);
 
-        self.running.fetch_sub(1, Relaxed);
-        Ok(work.millis * self.slowness)
+impl Drop for RunningHandler<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
     }
 }
 
