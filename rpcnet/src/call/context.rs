@@ -369,8 +369,8 @@ impl Context {
     ///
     /// A client of a cluster then tries another worker, unless the call is routed or a marked retry. A keyed method that
     /// returns such an error leaves no record, and a retry with the same request id runs it again. Any other error is recorded
-    /// like a response, and retries get the same error until the record expires. The mark has no effect if the method returns `Ok`
-    /// or panics.
+    /// like a response, and retries get the same error until the record expires. The mark has no effect if the method returns `Ok`,
+    /// panics, or returns after its [deadline](Self::deadline).
     ///
     /// **Return the error immediately.** If the handler continues and changes data, a retry can repeat the change. For the error of a
     /// nested call, use [`not_executed_if_rejected`](Self::not_executed_if_rejected).

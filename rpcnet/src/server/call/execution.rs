@@ -81,6 +81,13 @@ impl Future for Execution {
 
         if let Some(error) = result.as_ref().ok().filter(|response| response.kind != ResponseKind::Ok) {
             self.route.errors.handle_returned(self.route.method, &self.request.context, error);
+
+            // A nested call times out together with this one, and the handler can return that error before the timer of this call fires.
+            // The call then ends as if the timer had fired, also for the tasks that the handler has spawned.
+            if self.request.context.time_remaining().is_some_and(|remaining| remaining.is_zero()) {
+                self.request.context.cancel();
+                result = Err(timed_out_status());
+            }
         }
 
         if let Ok(response) = &mut result
@@ -169,6 +176,11 @@ impl Drop for ResponseItems {
 /// Corrects the error of a response stream, which can come from another call that did not run. This method has run.
 fn as_executed(status: Status) -> Status {
     if status.executed() == Executed::No { status.with_executed(Executed::Yes) } else { status }
+}
+
+/// The status for an error that a handler returns after its deadline. It equals that of the timer, because either can come first.
+fn timed_out_status() -> Status {
+    Status::new(Reason::DeadlineExceeded, Executed::Unknown, "the deadline passed while the method ran")
 }
 
 /// Fails a call that panics outside of its method, for example in the destructors of its handler.

@@ -4,7 +4,7 @@ use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use parking_lot::Mutex;
 use rpcnet::{
-    CallInvoker, InProcessChannel, Reason, layer::CallInvokerExt, prelude::*,
+    CallInvoker, Executed, InProcessChannel, Reason, layer::CallInvokerExt, prelude::*,
     transport::memory::MemoryNetwork,
 };
 use rpcnet_cluster::{ResilientClient, WorkerRegistry};
@@ -264,4 +264,103 @@ async fn a_broadcast_in_a_handler_ends_at_the_inherited_deadline() {
         let error = result.unwrap_err();
         assert!(error.to_string().contains(INHERITED), "{error}");
     }
+}
+
+/// A method uses up `millis` before any timer fires, as on a busy machine. All except `succeed` then return an error.
+#[rpc_trait]
+trait Overruns {
+    async fn succeed(&self, millis: u64) -> rpcnet::Result<()>;
+    async fn plain(&self, millis: u64) -> rpcnet::Result<()>;
+    #[rpc(read)]
+    async fn typed(&self, millis: u64) -> Result<(), String>;
+    async fn streaming(&self, millis: u64) -> rpcnet::Result<Streaming<()>>;
+    async fn keyed(&self, request_id: Uuid, millis: u64) -> rpcnet::Result<()>;
+    /// Returns whether a task of the previous handler would see a cancellation.
+    async fn was_cancelled(&self) -> rpcnet::Result<bool>;
+}
+
+#[derive(Default)]
+struct OverrunService {
+    previous: Mutex<Option<Context>>,
+}
+
+impl Overruns for OverrunService {
+    async fn succeed(&self, millis: u64) -> rpcnet::Result<()> {
+        *self.previous.lock() = Context::current();
+
+        // The first poll moves the clock, and a second one would let the timers fire.
+        futures_util::FutureExt::now_or_never(tokio::time::advance(Duration::from_millis(millis)));
+        Ok(())
+    }
+
+    async fn plain(&self, millis: u64) -> rpcnet::Result<()> {
+        self.succeed(millis).await?;
+        Err("no stock".into())
+    }
+
+    async fn typed(&self, millis: u64) -> Result<(), String> {
+        self.plain(millis).await.map_err(|error| error.to_string())
+    }
+
+    async fn streaming(&self, millis: u64) -> rpcnet::Result<Streaming<()>> {
+        self.plain(millis).await.map(|()| Streaming::empty())
+    }
+
+    async fn keyed(&self, _request_id: Uuid, millis: u64) -> rpcnet::Result<()> {
+        self.plain(millis).await
+    }
+
+    async fn was_cancelled(&self) -> rpcnet::Result<bool> {
+        Ok(self.previous.lock().as_ref().unwrap().is_cancelled())
+    }
+}
+
+async fn check_overruns(invoker: impl CallInvoker) {
+    let client = OverrunsClient::new(invoker).with(CallOptions::new().timeout(SECOND));
+    client.succeed(0).await.unwrap();
+
+    let timed_out = (Some(Reason::DeadlineExceeded), Executed::Unknown);
+    for (millis, expected) in [(900, (None, Executed::Yes)), (1000, timed_out), (1500, timed_out)] {
+        let error = client.plain(millis).await.unwrap_err();
+        assert_eq!((error.reason(), error.executed()), expected, "after {millis} ms: {error}");
+        assert_eq!(client.was_cancelled().await.unwrap(), expected == timed_out, "after {millis} ms");
+
+        let error = client.typed(millis).await.unwrap_err();
+        assert_eq!((error.reason(), error.executed()), expected, "typed, after {millis} ms: {error}");
+        let error = client.streaming(millis).await.unwrap_err();
+        assert_eq!((error.reason(), error.executed()), expected, "streaming, after {millis} ms: {error}");
+    }
+
+    // A late value is more useful than an unknown outcome, and the error of a keyed method is its recorded result.
+    client.succeed(1500).await.unwrap();
+    let id = Uuid::new_v4();
+    client.keyed(id, 1500).await.unwrap_err();
+    assert_eq!(client.keyed(id, 1500).await.unwrap_err().to_string(), "no stock");
+}
+
+/// Returns a network without latency, so that the response can arrive before the timer of the client fires.
+async fn start_overrun_server() -> MemoryNetwork {
+    let network = MemoryNetwork::new(1);
+    network.set_latency(Duration::ZERO);
+    let server = Server::builder().service(OverrunsServer::new(OverrunService::default()));
+    tokio::spawn(server.transport(network.host([10, 0, 0, 1])).bind(ADDRESSES[0]).await.unwrap().serve());
+    network
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_after_the_deadline_is_a_timeout_for_a_channel() {
+    let host = start_overrun_server().await.host([10, 0, 0, 2]);
+    check_overruns(Channel::builder(ADDRESSES[0]).transport(host).connect_lazy()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_after_the_deadline_is_a_timeout_for_a_resilient_client() {
+    let host = start_overrun_server().await.host([10, 0, 0, 2]);
+    let registry = WorkerRegistry::static_list([ADDRESSES[0]]).transport(host).build();
+    check_overruns(ResilientClient::new(registry)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_after_the_deadline_is_a_timeout_in_the_same_process() {
+    check_overruns(InProcessChannel::new(OverrunsServer::new(OverrunService::default())).unwrap()).await;
 }
