@@ -167,6 +167,7 @@ async fn the_security_and_state_files_since_17f69c7e_start_a_worker_and_a_caller
     start_with_files_of("17f69c7e").await;
     start_with_files_of("f715cfd7").await;
     start_with_files_of("71c31bd5").await;
+    start_with_files_of("90640fc8").await;
 }
 
 async fn start_with_files_of(release: &str) {

@@ -9,6 +9,7 @@ mod orders;
 #[path = "../../../rpcnet/fixtures/payments.rs"]
 #[expect(dead_code, reason = "only `2b7d8f3` has further encodings")]
 mod payments;
+mod since_0_2_5;
 
 use std::time::Duration;
 
@@ -149,7 +150,7 @@ fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
-    for release in ["f715cfd7", "71c31bd5"] {
+    for release in ["f715cfd7", "71c31bd5", "90640fc8"] {
         let postgres = TestPostgres::spawn();
         postgres.sql(&read_fixture(release, "orders.sql"));
 

@@ -13,6 +13,7 @@ const RELEASED_SCHEMA: &str = include_str!("../../fixtures/92f950c/schema.json")
 
 #[test]
 fn method_fingerprints_equal_those_of_the_releases() {
+    assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/90640fc8/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/71c31bd5/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/f715cfd7/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/17f69c7e/fingerprints.txt"));

@@ -6,6 +6,7 @@ mod list_files;
 mod lists;
 mod open_connections;
 mod readiness;
+mod released_files;
 mod replaced_lists;
 
 use std::{

@@ -92,7 +92,7 @@ async fn equal_arguments_are_a_retry_in_each_store(kind: StoreKind) {
 
 /// The bincode of `Some(0)` is that of `None` after the byte 1, which `2b7d8f3` has put in front of the arguments.
 async fn json_matches_only_the_old_records_of_equal_arguments(kind: StoreKind) {
-    for release in ["2b7d8f3", "92f950c", "f9a3adc4", "17f69c7e", "f715cfd7", "71c31bd5"] {
+    for release in ["2b7d8f3", "92f950c", "f9a3adc4", "17f69c7e", "f715cfd7", "71c31bd5", "90640fc8"] {
         with_store(kind, release, limits(), async |store| {
             let server = start_server(Arc::clone(&store)).await;
             let channel = server.channel(Caller::Anonymous).connect_lazy();

@@ -6,6 +6,9 @@ mod equal_arguments;
 #[path = "../../../../fixtures/journals.rs"]
 #[expect(dead_code, reason = "the generator uses the rest")]
 mod journals;
+// These tests need an `Instant` from before the start of the machine.
+#[cfg(unix)]
+mod open_journals;
 #[path = "../../../../fixtures/orders.rs"]
 #[expect(dead_code, reason = "the generator uses the rest")]
 mod orders;
@@ -129,7 +132,7 @@ const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsN
 const NEW_IDENTITY: [Caller; 3] = [Caller::Token, Caller::CommonName, Caller::TokenAndUri];
 
 async fn records_since_92f950c_are_replayed(kind: StoreKind) {
-    for release in ["92f950c", "f9a3adc4", "17f69c7e", "f715cfd7", "71c31bd5"] {
+    for release in ["92f950c", "f9a3adc4", "17f69c7e", "f715cfd7", "71c31bd5", "90640fc8"] {
         with_store(kind, release, limits(), async |store| {
             let server = start_server(store).await;
             repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;

@@ -20,7 +20,7 @@ fn unpack(release: &str) -> Vec<u8> {
     unpack_file(release, "records.redb.gz")
 }
 
-fn unpack_file(release: &str, name: &str) -> Vec<u8> {
+pub(super) fn unpack_file(release: &str, name: &str) -> Vec<u8> {
     const GZIP_HEADER_BYTES: usize = 10;
     miniz_oxide::inflate::decompress_to_vec(&read_fixture(release, name)[GZIP_HEADER_BYTES..]).unwrap()
 }
@@ -183,6 +183,7 @@ async fn aliases_since_17f69c7e_lead_to_their_records() {
     check_aliases("17f69c7e").await;
     check_aliases("f715cfd7").await;
     check_aliases("71c31bd5").await;
+    check_aliases("90640fc8").await;
 }
 
 async fn check_aliases(release: &str) {
@@ -202,7 +203,7 @@ async fn check_aliases(release: &str) {
 #[tokio::test]
 #[cfg_attr(not(unix), ignore = "needs an `Instant` from before the start of the machine")]
 async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
-    for release in ["f715cfd7", "71c31bd5"] {
+    for release in ["f715cfd7", "71c31bd5", "90640fc8"] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("orders");
         fs::write(&path, unpack_file(release, "orders.redb.gz")).unwrap();

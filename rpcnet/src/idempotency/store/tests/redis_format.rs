@@ -16,7 +16,7 @@ use crate::{
     store::{RecordStore, RedisSettings, RedisStore, WhenUnavailable},
 };
 
-fn settings(limits: CacheLimits) -> RedisSettings {
+pub(super) fn settings(limits: CacheLimits) -> RedisSettings {
     RedisSettings {
         limits,
         timeout: Duration::ZERO,
@@ -45,7 +45,7 @@ pub(super) async fn restore(redis: &TestRedis, release: &str, limits: CacheLimit
     redis.connect_store(settings(limits)).await
 }
 
-fn load(redis: &TestRedis, dump: &str) {
+pub(super) fn load(redis: &TestRedis, dump: &str) {
     let mut commands = redis::pipe();
     for entry in entries(dump) {
         match entry {
@@ -268,6 +268,7 @@ async fn a_namespace_since_17f69c7e_keeps_its_records_and_its_cluster() {
     check_namespace("17f69c7e").await;
     check_namespace("f715cfd7").await;
     check_namespace("71c31bd5").await;
+    check_namespace("90640fc8").await;
 }
 
 async fn check_namespace(release: &str) {
@@ -287,7 +288,7 @@ async fn check_namespace(release: &str) {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
-    for release in ["f715cfd7", "71c31bd5"] {
+    for release in ["f715cfd7", "71c31bd5", "90640fc8"] {
         let redis = TestRedis::start(&[]);
         load(&redis, &read_text(release, "orders.redis"));
 
