@@ -139,7 +139,7 @@ impl Environment {
             tracing::warn!(
                 cluster,
                 ignored,
-                "`with_node` has replaced RPCNET_CLUSTER; if this is not intended, call `with_config` instead of `config`"
+                "`with_node` has replaced RPCNET_CLUSTER; set the name of the cluster in one place"
             );
         }
     }

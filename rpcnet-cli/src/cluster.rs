@@ -41,8 +41,7 @@ pub(crate) fn arguments() -> Vec<Arg> {
     let own = [
         arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas. Of the variables, RPCNET_RPC_SEEDS comes first")
             .env("RPCNET_SEEDS")
-            .hide_env_values(true)
-            .aliases(["seed", "address"]),
+            .hide_env_values(true),
         arg!(--cluster <NAME> "The name of the cluster, if it is not `rpcnet`").env("RPCNET_CLUSTER"),
     ];
     let own = own.map(|argument| argument.help_heading("Connection"));

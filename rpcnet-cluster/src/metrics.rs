@@ -62,10 +62,6 @@ const CIRCUIT_CHANGES: &str = "circuit.changes";
 /// node, or its address if the node has no label.
 pub const WORKER_LABELS_MAX: usize = 1_024;
 
-#[doc(hidden)]
-#[deprecated(note = "use `WORKER_LABELS_MAX`")]
-pub const WORKERS_MAX: usize = WORKER_LABELS_MAX;
-
 /// The label values that are in use.
 static WORKER_LABELS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 

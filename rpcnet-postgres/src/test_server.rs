@@ -42,18 +42,6 @@ impl TestPostgres {
         Self::spawn_with(&[])
     }
 
-    /// Starts a server if PostgreSQL is installed. The examples of earlier releases call it.
-    #[deprecated(since = "0.2.4", note = "use `spawn`, so that a test cannot pass without a server")]
-    pub fn start() -> Option<Self> {
-        find_programs().map(|_| Self::spawn())
-    }
-
-    /// Starts a server with further settings if PostgreSQL is installed.
-    #[deprecated(since = "0.2.4", note = "use `spawn_with`, so that a test cannot pass without a server")]
-    pub fn start_with(settings: &[&str]) -> Option<Self> {
-        find_programs().map(|_| Self::spawn_with(settings))
-    }
-
     /// Starts a server with further settings, such as `fsync=on`.
     pub fn spawn_with(settings: &[&str]) -> Self {
         let programs = find_programs().expect("PostgreSQL is missing: install the package `postgresql`");

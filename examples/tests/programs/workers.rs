@@ -7,8 +7,8 @@ use std::{fs, path::Path, process::Stdio, sync::Arc, time::Duration};
 use rpcnet::{
     Identity, Reason,
     prelude::*,
-    private::{HttpCaller, KeyRoute},
     transport::{ByteStream, tls::development::CertificateAuthority},
+    workspace::{HttpCaller, KeyRoute},
 };
 use rpcnet_app::App;
 use rpcnet_cluster::Security;

@@ -302,12 +302,10 @@ async fn a_change_of_the_failure_detection_keeps_the_name_of_the_cluster() {
     assert_eq!((members.await, warnings.text()), (2, String::new()));
 }
 
-/// Its running processes are in the cluster `rpcnet`, and an upgraded one must find them.
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "programs of earlier releases call it")]
 async fn a_program_that_replaces_the_name_of_the_cluster_keeps_its_name_with_a_warning() {
     let warnings = Warnings::capture();
 
-    assert_eq!(members_with(|node| node.config(MembershipConfig::new("rpcnet"))).await, 1);
-    assert_contains(warnings.text(), &["has replaced RPCNET_CLUSTER", "`with_config`"]);
+    assert_eq!(members_with(|node| node.with_config(|_| MembershipConfig::new("rpcnet"))).await, 1);
+    assert_contains(warnings.text(), &["has replaced RPCNET_CLUSTER", "in one place"]);
 }

@@ -155,11 +155,6 @@ impl CircuitBreaker {
         self.core.lock().circuit_state()
     }
 
-    /// Returns a builder with the settings of this breaker.
-    pub(crate) fn to_builder(&self) -> CircuitBreakerBuilder {
-        CircuitBreakerBuilder { limits: self.core.lock().limits, probe_timeout: self.probe_timeout }
-    }
-
     fn try_acquire(&self) -> Result<BreakerPermit<'_>, Duration> {
         let now = now();
         let mut core = self.core.lock();

@@ -24,7 +24,6 @@
 //                                       └────── suspicion, failure ──────┘
 
 mod config;
-mod deprecated;
 mod detection;
 mod dissemination;
 mod lifecycle;
@@ -42,7 +41,6 @@ pub use crate::base::{
     SERVICES_TAG, VERSION_TAG,
 };
 pub use config::{MembershipConfig, NodeIdentity};
-pub use deprecated::*;
 pub use message::{DecodeError, MessageError};
 pub use output::{MembershipOutput, StreamFailure, StreamRequestId};
 pub use state_machine::Membership;

@@ -79,10 +79,6 @@ use self::{
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed, store::TestStore};
 use crate::{ClusterMembership, base::NodeId, lease::Leases};
 
-#[doc(hidden)]
-#[deprecated(note = "use `RecordedEvent`")]
-pub type Told = RecordedEvent;
-
 const GOSSIP_PORT: u16 = 7946;
 const RPC_PORT: u16 = 7000;
 

@@ -38,8 +38,6 @@ pub struct ComputeClient<C = ::rpcnet::private::Channel> {
 pub struct ComputeServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
-#[doc(hidden)]
-pub use ::rpcnet::private::LocalClient as _;
 const _: () = {
     static __RPCNET_METHOD_square: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "square",
@@ -298,13 +296,6 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "ComputeServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<S: Compute> ::rpcnet::private::LocalClient<S>
-    for ComputeClient<::rpcnet::private::InProcessChannel> {
-        fn local(service: S) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

@@ -42,9 +42,6 @@ struct ShapesServer<S> {
     service: crate::vendored::rpcnet::private::Arc<S>,
 }
 #[cfg(feature = "shapes")]
-#[doc(hidden)]
-use crate::vendored::rpcnet::private::LocalClient as _;
-#[cfg(feature = "shapes")]
 #[cfg_attr(all(not(unix)), allow(deprecated))]
 const _: () = {
     #[cfg(unix)]
@@ -396,13 +393,6 @@ const _: () = {
             f: &mut crate::vendored::rpcnet::private::Formatter<'_>,
         ) -> crate::vendored::rpcnet::private::fmt::Result {
             crate::vendored::rpcnet::private::debug_server(f, "ShapesServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<S: Shapes> crate::vendored::rpcnet::private::LocalClient<S>
-    for ShapesClient<crate::vendored::rpcnet::private::InProcessChannel> {
-        fn local(service: S) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

@@ -37,8 +37,6 @@ where
     service: ::rpcnet::private::Arc<S>,
     types: ::rpcnet::private::PhantomData<fn() -> (K, V)>,
 }
-#[doc(hidden)]
-pub(crate) use ::rpcnet::private::LocalClient as _;
 const _: () = {
     static __RPCNET_METHOD_get: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "fetch",
@@ -305,21 +303,6 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "StoreServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<S: Store<K, V, N>, K, V, const N: usize> ::rpcnet::private::LocalClient<S>
-    for StoreClient<K, V, N, ::rpcnet::private::InProcessChannel>
-    where
-        K: Ord,
-        K: 'static,
-        V: 'static,
-        K: ::rpcnet::private::WireValue,
-        Option<V>: ::rpcnet::private::WireValue,
-        [u8; N]: ::rpcnet::private::WireValue,
-    {
-        fn local(service: S) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

@@ -30,8 +30,6 @@ struct ArgumentNamesClient<C2 = ::rpcnet::private::Channel> {
 struct ArgumentNamesServer<S2> {
     service: ::rpcnet::private::Arc<S2>,
 }
-#[doc(hidden)]
-use ::rpcnet::private::LocalClient as _;
 const _: () = {
     static __RPCNET_METHOD_all: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "all",
@@ -258,13 +256,6 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "ArgumentNamesServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<S2: ArgumentNames> ::rpcnet::private::LocalClient<S2>
-    for ArgumentNamesClient<::rpcnet::private::InProcessChannel> {
-        fn local(service: S2) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

@@ -32,8 +32,6 @@ struct ManyClient<C = ::rpcnet::private::Channel> {
 struct ManyServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
-#[doc(hidden)]
-use ::rpcnet::private::LocalClient as _;
 const _: () = {
     static __RPCNET_METHOD_seventeen: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "seventeen",
@@ -250,13 +248,6 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "ManyServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<S: Many> ::rpcnet::private::LocalClient<S>
-    for ManyClient<::rpcnet::private::InProcessChannel> {
-        fn local(service: S) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

@@ -22,8 +22,6 @@ pub struct RejectedClient<C = ::rpcnet::private::Channel> {
 pub struct RejectedServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
-#[doc(hidden)]
-pub use ::rpcnet::private::LocalClient as _;
 const _: () = {
     static __RPCNET_METHOD_valid: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "valid",
@@ -177,15 +175,6 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "RejectedServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<
-        S: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static,
-    > ::rpcnet::private::LocalClient<S>
-    for RejectedClient<::rpcnet::private::InProcessChannel> {
-        fn local(service: S) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

@@ -40,8 +40,6 @@ pub struct FeedClient<C = ::rpcnet::private::Channel> {
 pub struct FeedServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
-#[doc(hidden)]
-pub use ::rpcnet::private::LocalClient as _;
 const _: () = {
     static __RPCNET_METHOD_watch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "watch",
@@ -409,13 +407,6 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "FeedServer")
-        }
-    }
-    #[doc(hidden)]
-    impl<S: Feed> ::rpcnet::private::LocalClient<S>
-    for FeedClient<::rpcnet::private::InProcessChannel> {
-        fn local(service: S) -> Self {
-            Self::in_process(service)
         }
     }
     struct __RpcnetPrivate;

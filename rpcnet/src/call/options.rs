@@ -12,7 +12,6 @@ use crate::{
     base::{
         Attachment, Executed, Metadata, OnBehalfOf, Priority, QueueTerms, Reason, ResumeMark, Status,
         TraceContext,
-        time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
     codec::{Codecs, plain::route_key},
@@ -308,12 +307,6 @@ impl CallOptions {
             priority: self.priority.or(base.priority),
             extra,
         }
-    }
-
-    /// Returns the deadline of a call that starts now, or `None` if neither a timeout is set nor a deadline inherited.
-    pub(crate) fn configured_deadline(&self, now: Instant) -> Option<Instant> {
-        let own = self.timeout.map(|timeout| saturating_add(now, timeout));
-        own.into_iter().chain(self.inherited_deadline()).min()
     }
 
     /// Returns the deadline that a unary call inherits.

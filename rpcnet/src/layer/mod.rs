@@ -82,14 +82,12 @@
 mod authorize;
 pub(crate) mod bearer;
 mod client_request;
-mod deprecated;
 mod invoker_service;
 mod trace;
 
 pub use authorize::{Authorize, AuthorizeLayer};
 pub use bearer::{Bearer, BearerLayer, TokenError};
 pub use client_request::ClientRequest;
-pub use deprecated::*;
 pub use invoker_service::{CallInvokerExt, InvokerService, LayeredInvoker};
 pub use trace::{Trace, TraceLayer, TraceableRequest};
 

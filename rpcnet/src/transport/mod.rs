@@ -195,7 +195,3 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
         (**self).lacks_client_auth()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `AcceptedConnection`")]
-pub type Accepted = AcceptedConnection;

@@ -21,12 +21,10 @@
 
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
-mod deprecated;
 #[cfg(test)]
 #[cfg(all(feature = "redb", feature = "redis", feature = "tls", feature = "tower"))]
 mod tests;
 
-pub use self::deprecated::*;
 #[cfg(feature = "redb")]
 pub use super::backends::redb::RedbStore;
 #[cfg(feature = "redis")]

@@ -438,7 +438,3 @@ impl Transport for Tls {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PemOrigin`")]
-pub type Origin = PemOrigin;

@@ -1,4 +1,4 @@
-//! Different versions of a service, and the names of earlier releases of RpcNet.
+//! Different versions of a service.
 
 /// Derives the traits of a message for each item.
 macro_rules! messages {
@@ -7,7 +7,6 @@ macro_rules! messages {
 
 mod calls;
 mod changed_values;
-mod deprecated_names;
 mod dynamic_types;
 mod foreign_types;
 mod named_codec;

@@ -89,8 +89,7 @@ fn normalize_value(text: &str) -> String {
 
 #[test]
 fn the_book_lists_all_settings() {
-    let sources = library_sources().into_iter().filter(|file| !file.path.contains("/deprecated"));
-    let code: String = sources.map(|file| file.text).collect();
+    let code: String = library_sources().into_iter().map(|file| file.text).collect();
 
     for (type_name, others) in TYPES {
         let mut expected = settings_in_source(type_name, &code);

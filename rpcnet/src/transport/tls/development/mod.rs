@@ -167,11 +167,3 @@ fn subject_alt_name(name: &str) -> Result<SanType, TlsError> {
 fn development_error(error: rcgen::Error) -> TlsError {
     TlsError::DevelopmentCertificate(error.to_string())
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `CertificateAuthority`")]
-pub type Authority = CertificateAuthority;
-
-#[doc(hidden)]
-#[deprecated(note = "use `CertifiedKey`")]
-pub type Issued = CertifiedKey;
