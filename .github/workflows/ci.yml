@@ -47,7 +47,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The compatibility checks build earlier releases.
+          # The compatibility checks build the last release.
           fetch-depth: 0
       # Debian's Python 3.11.2 lacks the filters of `tarfile`.
       - uses: mamba-org/setup-micromamba@v2

@@ -12,11 +12,8 @@ use crate::{
     history::History,
 };
 
-/// The version with the current code, and the checkout of the releases.
+/// The version with the current code, and a checkout whose callers retry.
 pub(crate) const CURRENT: &str = "current";
-
-/// The version with the current code, and a durable checkout.
-pub(crate) const DURABLE: &str = "durable";
 
 pub(crate) const WEB: &str = "web";
 pub(crate) const CHECKOUTS: [&str; 2] = ["checkout-1", "checkout-2"];
@@ -39,12 +36,13 @@ impl<'a> Apps<'a> {
         Ok(Self { ledger, release, released_program, store_url, processes: BTreeMap::new(), _folder: folder })
     }
 
-    /// `version` is the release, [`CURRENT`] or [`DURABLE`].
+    /// A `version` that ends with the commit of the release runs its program, and any other the current code.
     pub(crate) fn start(&mut self, label: &'static str, version: &str) -> Result<()> {
         let folder = self.ledger.folder.to_string_lossy();
         let role = if label == WEB { "client" } else { "worker" };
         let seeds = Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address));
-        let program = if version == self.release { self.released_program } else { &std::env::current_exe()? };
+        let program =
+            if version.ends_with(self.release) { self.released_program } else { &std::env::current_exe()? };
 
         let arguments = [
             "-i",

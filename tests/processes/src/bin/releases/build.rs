@@ -12,8 +12,6 @@ use std::{
 use rpcnet::Result;
 use rpcnet_tests::rolling::cargo_build;
 
-const RELEASES_WITHOUT_STEPS: [&str; 3] = ["92f950c", "f9a3adc4", "17f69c7e"];
-
 const MANIFEST: &str = r#"
 [package]
 name = "node"
@@ -21,26 +19,18 @@ edition = "2024"
 
 [dependencies]
 rpcnet = { path = "../rpcnet", features = ["redis"] }
+rpcnet-app = { path = "../rpcnet-app", features = ["postgres", "redis"] }
 rpcnet-cluster = { path = "../rpcnet-cluster" }
 serde.workspace = true
+serde_json.workspace = true
 tokio = { workspace = true, features = ["io-std", "io-util", "rt-multi-thread"] }
 "#;
 
-const APP_DEPENDENCIES: &str = r#"
-rpcnet-app = { path = "../rpcnet-app", features = ["postgres", "redis"] }
-serde_json.workspace = true
-"#;
-
-const MAIN_WITH_APP: &str = "
+const MAIN: &str = "
 fn main() -> rpcnet::Result<()> {
-    if std::env::args().any(|arg| arg == app::APP_ARG) { app::run(app::add_checkout) } else { node::main() }
+    if std::env::args().any(|arg| arg == app::APP_ARG) { app::main() } else { node::main() }
 }
 ";
-
-/// Returns whether the program of a release contains the module `app`.
-pub(crate) fn has_steps(release: &str) -> bool {
-    !RELEASES_WITHOUT_STEPS.contains(&release)
-}
 
 /// Returns the path of the program. `release` is a commit.
 pub(crate) fn build_node(release: &str) -> Result<PathBuf> {
@@ -51,7 +41,7 @@ pub(crate) fn build_node(release: &str) -> Result<PathBuf> {
 
     extract(repository, release, &source)?;
     edit_workspace(&source.join("Cargo.toml"), release)?;
-    write_package(repository, release, &source.join("node"), &name)?;
+    write_package(repository, &source.join("node"), &name)?;
 
     let current_program = env::current_exe()?;
     let target = current_program.ancestors().nth(2).ok_or("this program is not in a target folder")?;
@@ -78,18 +68,15 @@ fn edit_workspace(manifest: &Path, release: &str) -> Result<()> {
     Ok(fs::write(manifest, text)?)
 }
 
-fn write_package(repository: &Path, release: &str, package: &Path, name: &str) -> Result<()> {
+fn write_package(repository: &Path, package: &Path, name: &str) -> Result<()> {
     let module = |name: &str| {
         let path = repository.join(file!()).with_file_name(name).join("mod.rs");
         format!("#[path = {path:?}]\nmod {name};\n")
     };
-    let (dependencies, code) = match has_steps(release) {
-        true => (APP_DEPENDENCIES, module("node") + &module("app") + MAIN_WITH_APP),
-        false => ("", module("node") + "use node::main;\n"),
-    };
+    let code = module("node") + &module("app") + MAIN;
 
     fs::create_dir_all(package.join("examples"))?;
-    fs::write(package.join("Cargo.toml"), [MANIFEST, dependencies].concat())?;
+    fs::write(package.join("Cargo.toml"), MANIFEST)?;
 
     // A new modification time would cause another build.
     let example = package.join(format!("examples/{name}.rs"));

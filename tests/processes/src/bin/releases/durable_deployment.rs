@@ -15,7 +15,8 @@ use rpcnet_postgres::test_server::TestPostgres;
 use uuid::Uuid;
 
 use crate::{
-    apps::{Apps, CHECKOUTS, DURABLE, WEB},
+    app::DURABLE,
+    apps::{Apps, CHECKOUTS, WEB},
     history::History,
 };
 
@@ -27,6 +28,11 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The number of orders that one checkout opens at once.
 const BATCH: usize = 3;
+
+/// Upgrades a durable checkout and rolls it back. Each version must finish the open orders of the other.
+pub(crate) fn roll_forward_and_back(release: &str, released_program: &Path) -> Result<()> {
+    run_shop(release, released_program, "roll", "1h", |shop| shop.roll_forward_and_back())
+}
 
 /// Stops all workers of checkout, until workers of the release have removed each record that is not pinned.
 pub(crate) fn outlast_the_window(release: &str, released_program: &Path) -> Result<()> {
@@ -68,6 +74,42 @@ struct Shop<'a> {
 }
 
 impl Shop<'_> {
+    fn roll_forward_and_back(&mut self) -> Result<String> {
+        let (released, [first, second]) = (&format!("{DURABLE}-{}", self.release), CHECKOUTS);
+        self.apps.start(first, released)?;
+        self.apps.start(WEB, self.release)?;
+        self.open_orders(first)?;
+
+        self.apps.start(second, DURABLE)?;
+        self.open_orders(second)?;
+        self.apps.stop(first)?;
+
+        let upgraded = Vec::from_iter(self.held_orders.drain(..BATCH));
+        for order in &upgraded {
+            fs::remove_file(self.apps.ledger.hold_file(*order))?;
+        }
+        self.wait_until(&format!("(SELECT count(*) FROM rpcnet.open_requests) = {BATCH}"))?;
+
+        self.apps.start(first, released)?;
+        self.apps.stop(second)?;
+        self.apps.stop(WEB)?;
+        self.check_open()?;
+        self.end_holds()?;
+
+        let rolled_back = self.held_orders.clone();
+        self.held_orders.extend(&upgraded);
+        let histories = self.finish_without_caller()?;
+
+        for (orders, versions) in [(upgraded, [released, DURABLE]), (rolled_back, [DURABLE, released])] {
+            for history in orders.iter().map(|order| &histories[order]) {
+                if [history.versions().next(), history.versions().last()] != versions.map(Some) {
+                    return Err(format!("an order must pass through {versions:?}: {history:?}").into());
+                }
+            }
+        }
+        Ok(format!("orders={} open_at_upgrade={BATCH} open_at_rollback={BATCH}", histories.len()))
+    }
+
     fn outlast_the_window(&mut self) -> Result<String> {
         let [checkout, _] = CHECKOUTS;
         self.apps.start(checkout, DURABLE)?;

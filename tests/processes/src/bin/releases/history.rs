@@ -26,7 +26,7 @@ impl History {
 
     /// Returns whether the order has one charge, no parcel and no failed call.
     pub(crate) fn is_open(&self) -> bool {
-        self.has_at_most_one_mail() && matches!(self.calls()[..], [Event::Charged(_)])
+        self.has_one_mail() && matches!(self.calls()[..], [Event::Charged(_)])
     }
 
     /// Returns whether the order has one charge and one parcel, and each call since has returned them without running the handler.
@@ -37,7 +37,7 @@ impl History {
 
         let expected = Event::Confirmed { charge, parcel };
         let ends_with_results = self.0.iter().rev().take(results.len()).all(|event| *event == expected);
-        !results.is_empty() && ends_with_results && self.has_at_most_one_mail()
+        !results.is_empty() && ends_with_results && self.has_one_mail()
     }
 
     /// Returns the version of checkout in each run.
@@ -48,9 +48,8 @@ impl History {
         })
     }
 
-    /// An order that only release 0.2.3 has run has no mail.
-    fn has_at_most_one_mail(&self) -> bool {
-        self.0.iter().filter(|event| **event == Event::Mailed).count() <= 1
+    fn has_one_mail(&self) -> bool {
+        self.0.iter().filter(|event| **event == Event::Mailed).count() == 1
     }
 
     /// Returns the events outside of checkout.

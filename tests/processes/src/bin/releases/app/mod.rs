@@ -1,9 +1,10 @@
 //! An `App` of the shop: `releases --app FOLDER VERSION`. Its label starts with its tier.
 //!
-//! This module is also compiled with each release that has steps. It can use only the API of 0.2.3, and not `rpcnet_tests`.
+//! This module is also compiled with the last release. It can use only the API of both versions, and not `rpcnet_tests`.
 
+mod durable_checkout;
 pub(crate) mod ledger;
-pub(crate) mod services;
+mod services;
 mod web;
 
 use std::{io::Write, time::Duration};
@@ -22,19 +23,14 @@ use self::{
 
 pub(crate) const APP_ARG: &str = "--app";
 
+/// The start of each version whose checkout is durable.
+pub(crate) const DURABLE: &str = "durable";
+
 /// The time in which a client must find a new worker, also on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Adds one version of the service `Checkout` to an app.
-pub(crate) type AddCheckout = fn(App, CheckoutService) -> App;
-
-/// Adds the checkout that each release can serve, whose callers retry.
-pub(crate) fn add_checkout(app: App, service: CheckoutService) -> App {
-    app.service(CheckoutServer::new(service))
-}
-
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(add_checkout: AddCheckout) -> Result<()> {
+pub(crate) async fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().skip(2).collect();
     let [folder, version] = &args[..] else {
         return Err(format!("usage: {APP_ARG} FOLDER VERSION").into());
@@ -42,13 +38,13 @@ pub(crate) async fn run(add_checkout: AddCheckout) -> Result<()> {
     let ledger = Ledger { folder: folder.into() };
 
     match std::env::var("RPCNET_LABEL")?.split_once('-') {
-        Some((tier, _)) => Box::pin(run_worker(tier, version.clone(), ledger, add_checkout)).await?,
+        Some((tier, _)) => Box::pin(run_worker(tier, version.clone(), ledger)).await?,
         None => Box::pin(web::run(ledger)).await?,
     }
     respond("stopped")
 }
 
-async fn run_worker(tier: &str, version: String, ledger: Ledger, add_checkout: AddCheckout) -> Result<()> {
+async fn run_worker(tier: &str, version: String, ledger: Ledger) -> Result<()> {
     let app =
         App::from_env()?.with_server(|server| server.allow_steps(["spiffe://shop/worker"])).bind().await?;
     let client = app.client().ready_timeout(READY_TIMEOUT);
@@ -57,7 +53,13 @@ async fn run_worker(tier: &str, version: String, ledger: Ledger, add_checkout: A
         "checkout" => {
             let payment = PaymentClient::new(client.clone());
             let shipping = ShippingClient::new(client);
-            add_checkout(app, CheckoutService { payment, shipping, version, ledger })
+            let checkout = CheckoutService { payment, shipping, version, ledger };
+
+            if checkout.version.starts_with(DURABLE) {
+                app.service(durable_checkout::CheckoutServer::new(checkout))
+            } else {
+                app.service(CheckoutServer::new(checkout))
+            }
         }
         "payment" => app.service(PaymentServer::new(PaymentService(ledger))),
         "shipping" => app.service(ShippingServer::new(ShippingService(ledger))),

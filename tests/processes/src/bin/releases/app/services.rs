@@ -1,6 +1,6 @@
 //! The services of the shop: checkout calls payment, mails a receipt, and calls shipping.
 
-#![allow(deprecated, reason = "this file also compiles with releases that lack `run_step`")]
+#![expect(deprecated, reason = "tests `step` and `record_step`")]
 
 use std::time::Duration;
 
@@ -36,16 +36,6 @@ impl Checkout for CheckoutService {
         Ok((charge, parcel))
     }
 }
-
-/// Leaves out a step in release 0.2.3, which lacks `Context::record_step`. In later ones, that method takes precedence.
-#[allow(dead_code, reason = "only release 0.2.3 uses it")]
-trait MissingRecordStep {
-    async fn record_step<F>(&self, _name: &str, _run: impl FnOnce(Uuid) -> F) -> Result<()> {
-        Ok(())
-    }
-}
-
-impl MissingRecordStep for Context {}
 
 #[rpc_trait]
 pub(crate) trait Payment {

@@ -1,6 +1,6 @@
 //! A worker or client: `releases --node FOLDER LABEL [SEED]...`.
 //!
-//! This module is also compiled with each release. It can use only the API of the oldest one, and not `rpcnet_tests`.
+//! This module is also compiled with the last release. It can use only the API of both versions, and not `rpcnet_tests`.
 
 mod catalog;
 mod client;

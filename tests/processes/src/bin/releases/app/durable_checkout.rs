@@ -1,12 +1,11 @@
-//! The checkout of `app::services` after it has become durable, with the same names of its steps. Only the current code compiles it.
+//! The checkout of `services` after it has become durable, with the same names of its steps.
 
 use rpcnet::{Result, prelude::*};
-use rpcnet_app::App;
 
-use crate::app::{ledger::Event, services::CheckoutService};
+use super::{ledger::Event, services::CheckoutService};
 
 #[rpc_trait]
-trait Checkout {
+pub(super) trait Checkout {
     #[rpc(durable, timeout = "60s")]
     async fn place(&self, ctx: Context, request_id: Uuid) -> Result<(Uuid, Uuid)>;
 }
@@ -20,8 +19,4 @@ impl Checkout for CheckoutService {
         let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, order)).await?;
         Ok((charge, parcel))
     }
-}
-
-pub(crate) fn add_checkout(app: App, service: CheckoutService) -> App {
-    app.service(CheckoutServer::new(service))
 }
