@@ -1,6 +1,8 @@
-//! The adapter for errors that earlier releases distinguish only by their text. No other code decides by the text of an error.
+//! The errors that processes recognize by their text, because they share their reason with other errors or travel as text. No other code
+//! decides by the text of an error.
 //!
-//! Those releases both send and read these sentences, so none may change. Give a new error a [`Reason`](super::Reason) instead.
+//! Release 0.2.5 sends only these sentences, and reads them together with the reason, so neither may change. Give a new error a
+//! [`Reason`](super::Reason) instead.
 
 use std::{fmt, net::SocketAddr};
 
@@ -23,8 +25,8 @@ pub enum Sentence {
     NotThisProtocol,
     /// An `Overloaded` server lacks room for the record of a new request. It still replays the other ones.
     RecordsFull,
-    /// A rejected call has a request id that may have run before. Its reason and its `Executed::No` must stay, because the clients of
-    /// all releases select the next worker by them.
+    /// A rejected call has a request id that may have run before. Its reason and its `Executed::No` must stay, because clients
+    /// select the next worker by them.
     EarlierAttempt,
     /// Starts the list of methods at the end of the error for an unknown method.
     CallableMethods,
@@ -149,7 +151,7 @@ mod tests {
     use crate::base::{Executed, Reason, Status};
 
     #[test]
-    fn reads_the_callable_methods_that_releases_list() {
+    fn reads_the_callable_methods_that_a_server_lists() {
         for (hint, expected) in [
             ("this client can call Orders/list, rpcnet/status", Some(vec!["Orders/list", "rpcnet/status"])),
             ("this client can call no methods", Some(vec![])),

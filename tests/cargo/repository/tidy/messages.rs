@@ -1,4 +1,4 @@
-//! Checks that only the adapter for earlier releases decides by the text of an error.
+//! Checks that only the adapter `Sentence` decides by the text of an error.
 //!
 //! The scanner has no types. It recognizes an error by the name of its variable, and follows its text through `let`.
 
