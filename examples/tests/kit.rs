@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_cluster::{
-    ClusterEvent, ResilientClient,
-    testkit::{TestCluster, TestNode},
+use rpcnet_app::{
+    cluster::{ClusterEvent, reason::NO_WORKERS},
+    prelude::*,
+    testkit::TestApp,
 };
+use tokio::time::{Instant, sleep, timeout_at};
 
 #[rpc_trait]
 trait Stock {
@@ -28,26 +29,27 @@ impl Stock for StockService {
     }
 
     async fn reserve(&self, _item: String) -> rpcnet::Result<u32> {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
         Ok(2)
     }
 }
 
-/// Starts a node for the client and three workers.
-async fn start_cluster() -> (TestCluster, TestNode, Vec<TestNode>) {
-    let cluster = TestCluster::new(1);
-    let client = cluster.node("client").start().await;
-    let mut workers = Vec::new();
-    for label in ["worker-1", "worker-2", "worker-3"] {
-        let node = cluster.node(label).tag("role", "worker");
-        workers.push(node.serve(|server| server.service(StockServer::new(StockService))).start().await);
-    }
-    cluster.converged().await;
-    (cluster, client, workers)
+async fn stock_app(settings: AppBuilder) -> rpcnet::Result<App> {
+    Ok(settings.bind().await?.service(StockServer::new(StockService)))
 }
 
-fn stock_client(client: &TestNode) -> StockClient<ResilientClient> {
-    StockClient::new(ResilientClient::new(client.registry()).select("role=worker").expect("a valid selector"))
+/// Starts three workers, and a member without services that calls them.
+async fn start_cluster() -> rpcnet::Result<(TestCluster, TestApp, Vec<TestApp>)> {
+    let cluster = TestCluster::new(1);
+    let client = cluster.app("client").start(AppBuilder::join).await?;
+
+    let mut workers = Vec::new();
+    for label in ["worker-1", "worker-2", "worker-3"] {
+        workers.push(cluster.app(label).start(stock_app).await?);
+    }
+
+    cluster.converged().await;
+    Ok((cluster, client, workers))
 }
 
 #[tokio::test]
@@ -58,50 +60,60 @@ async fn an_in_process_client_needs_no_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_succeed_after_a_worker_stops() {
-    let (_cluster, client, workers) = start_cluster().await;
-    workers[0].shutdown().await;
-    assert_eq!(stock_client(&client).available("bolt".into()).await.unwrap(), 3);
+async fn calls_succeed_after_a_worker_stops() -> rpcnet::Result<()> {
+    let (_cluster, client, workers) = start_cluster().await?;
+
+    workers[0].drain().await?;
+    assert_eq!(StockClient::new(client.client()).available("bolt".into()).await?, 3);
+    Ok(())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_worker_is_reported_once_within_eight_seconds() {
-    let (_cluster, client, workers) = start_cluster().await;
-    let killed_at = tokio::time::Instant::now();
+async fn a_killed_worker_is_reported_once_within_eight_seconds() -> rpcnet::Result<()> {
+    let (_cluster, client, workers) = start_cluster().await?;
+    let mut events = client.node().subscribe();
+
     workers[0].kill();
-    client.wait_until_sees(&["client", "worker-2", "worker-3"]).await;
-    assert!(killed_at.elapsed() < Duration::from_secs(8), "{:?}", killed_at.elapsed());
-    let failed =
-        |event: &ClusterEvent| matches!(event, ClusterEvent::NodeFailed(node) if &*node.label == "worker-1");
-    assert_eq!(client.recorded_events().iter().filter(|recorded| failed(&recorded.event)).count(), 1);
-}
+    let end = Instant::now() + Duration::from_secs(8);
 
-#[tokio::test(start_paused = true)]
-async fn a_call_that_may_have_run_is_not_retried() {
-    let (_cluster, client, workers) = start_cluster().await;
-    let stock = stock_client(&client);
-    let reservation = tokio::spawn(async move { stock.reserve("bolt".into()).await });
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    for worker in &workers {
-        worker.kill();
+    let mut failed = Vec::new();
+    while let Ok(Some(event)) = timeout_at(end, events.recv()).await {
+        if let ClusterEvent::NodeFailed(node) = event {
+            failed.push(node.label.to_string());
+        }
     }
-    let error = reservation.await.unwrap().unwrap_err();
-    assert_eq!(error.executed(), Executed::Unknown, "{error}");
+    assert_eq!(failed, ["worker-1"]);
+    Ok(())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disconnected_client_reports_that_the_call_did_not_run() {
-    let (cluster, client, workers) = start_cluster().await;
-    cluster.partition(&[&client], &workers.iter().collect::<Vec<_>>());
-    client.wait_until_sees(&["client"]).await;
-    let error = stock_client(&client).reserve("bolt".into()).await.unwrap_err();
-    assert_eq!(
-        (error.reason(), error.executed()),
-        (Some(rpcnet_cluster::reason::NO_WORKERS), Executed::No),
-        "{error}"
-    );
+async fn a_call_that_may_have_run_is_not_retried() -> rpcnet::Result<()> {
+    let (_cluster, client, workers) = start_cluster().await?;
+    let stock = StockClient::new(client.client());
+
+    let reservation = tokio::spawn(async move { stock.reserve("bolt".into()).await });
+    sleep(Duration::from_millis(500)).await;
+    workers.iter().for_each(TestApp::kill);
+
+    let error = reservation.await?.unwrap_err();
+    assert_eq!(error.executed(), Executed::Unknown, "{error}");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disconnected_client_reports_that_the_call_did_not_run() -> rpcnet::Result<()> {
+    let (cluster, client, _workers) = start_cluster().await?;
+    let stock = StockClient::new(client.client());
+
+    client.cut_off();
+    while client.node().visible_nodes().len() > 1 {
+        sleep(Duration::from_millis(100)).await;
+    }
+    let error = stock.reserve("bolt".into()).await.unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(NO_WORKERS), Executed::No), "{error}");
 
     cluster.heal();
-    client.wait_until_sees(&["client", "worker-1", "worker-2", "worker-3"]).await;
-    assert_eq!(stock_client(&client).reserve("bolt".into()).await.unwrap(), 2);
+    cluster.converged().await;
+    assert_eq!(stock.reserve("bolt".into()).await?, 2);
+    Ok(())
 }

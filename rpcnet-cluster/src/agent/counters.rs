@@ -6,15 +6,6 @@ use crate::membership::{DecodeError, Membership};
 use crate::metrics;
 
 /// The numbers of messages that a node has sent, received and dropped since its start.
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use rpcnet_cluster::ClusterMembership;
-///
-/// let node = ClusterMembership::builder().join().await?;
-/// assert_eq!(node.counters().datagram_decode_errors.forged, 0);
-/// # Ok(()) }
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
@@ -47,18 +38,6 @@ pub struct Counters {
 }
 
 /// The numbers of messages that could not be decoded, with one counter for each variant of [`DecodeError`].
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use rpcnet_cluster::ClusterMembership;
-///
-/// let node = ClusterMembership::builder().join().await?;
-/// let errors = node.counters().datagram_decode_errors;
-/// if errors.unknown_key > 0 {
-///     println!("another node encrypts with a key that is not in this node's keyring");
-/// }
-/// # Ok(()) }
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DecodeErrorCounts {

@@ -140,8 +140,7 @@ impl ClusterMembership {
 
     /// Reports that a node does not respond to calls, so that membership probes it immediately.
     ///
-    /// The report itself does not make the node suspect. If too many reports are waiting, the report is dropped and counted
-    /// in [`Counters::failure_reports_dropped`].
+    /// The report itself does not make the node suspect. If too many reports are waiting, the report is dropped.
     pub fn report_failure(&self, node: NodeId) {
         if self.inner.commands.try_send(Command::ReportFailure { node }).is_err() {
             self.inner.counters.lock().failure_reports_dropped += 1;
@@ -184,7 +183,8 @@ impl ClusterMembership {
         let _ = self.send_command(|done| Command::Leave { done }).await;
     }
 
-    /// Returns how much this node has sent, received and dropped since its start.
+    /// Returns how much this node has sent, received and dropped since its start. For the metrics of `rpcnet-http`.
+    #[doc(hidden)]
     pub fn counters(&self) -> Counters {
         *self.inner.counters.lock()
     }

@@ -5,7 +5,7 @@
 //! A process can be paused between its last check of the lease and a write. So each holder gets a
 //! [fencing token](Lease::token), and the storage must reject writes with an old one.
 //!
-//! The crate `rpcnet-postgres` has a store and a fence for PostgreSQL. In tests, use `TestNode::leases` of the test kit. For other
+//! The crate `rpcnet-postgres` has a store and a fence for PostgreSQL. In tests, use `TestCluster::leases` of the test kit. For other
 //! systems, implement [`LeaseStore`].
 
 mod error;
@@ -53,7 +53,7 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 #[cfg_attr(feature = "testkit", doc = "```")]
 #[cfg_attr(not(feature = "testkit"), doc = "```ignore")]
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let leases = rpcnet_cluster::testkit::TestCluster::new(1).node("a").start().await.leases();
+/// # let leases = rpcnet_cluster::testkit::TestCluster::new(1).leases("a");
 /// # async fn write_report(_token: u64) -> usize { 3 }
 /// let rows = leases.run_while_held("nightly-report", |lease| write_report(lease.token())).await?;
 /// # assert_eq!(rows, 3);

@@ -175,7 +175,8 @@ impl MembershipConfig {
     }
 
     /// Sets whether [`ClusterEvent::PartitionHealed`](super::ClusterEvent::PartitionHealed) waits for a call to
-    /// [`Membership::mark_reconciled`](super::Membership::mark_reconciled). Default: `false`.
+    /// `Membership::mark_reconciled`. The builder of a node sets it.
+    #[doc(hidden)]
     #[must_use]
     pub fn requires_reconciliation(mut self, required: bool) -> Self {
         self.requires_reconciliation = required;

@@ -1,13 +1,11 @@
-//! The membership protocol: which nodes are in the cluster, and which of them have failed.
+//! The settings of the membership protocol, and the tags that RpcNet sets on a node.
 //!
 //! The protocol combines SWIM's dissemination and refutation (Das et al., DSN 2002), Lifeguard's local health and
 //! dynamic suspicion timeouts (arXiv 1707.00788), fixed observers on rings as in Rapid (Suresh et al., ATC 2018) and
 //! the phi accrual failure detector (Hayashibara et al., SRDS 2004) over probe round trips. The chapter "Membership" of
 //! the book describes it.
-//!
-//! [`Membership`] is a state machine without I/O: it reads no clock, opens no socket and uses only seeded randomness.
 
-// The protocol has four parts:
+// `Membership` is a state machine without I/O: it reads no clock, opens no socket and uses only seeded randomness. It has four parts:
 //
 //   table/          the known members and their states      returns a `Transition` per change
 //   detection/      which members do not respond            returns probes, suspicions and failures
@@ -40,13 +38,20 @@ pub use crate::base::{
     ClusterEvent, DRAINING_TAG, Generation, IDENTITY_TAG, Incarnation, MemberView, Node, NodeId, NodeState,
     SERVICES_TAG, VERSION_TAG,
 };
-pub use config::{MembershipConfig, NodeIdentity};
-pub use message::{DecodeError, MessageError};
-pub use output::{MembershipOutput, StreamFailure, StreamRequestId};
-pub use state_machine::Membership;
-#[cfg(feature = "__internals")]
-pub use table::RecordPool;
+pub use config::MembershipConfig;
 pub use table::TagError;
+
+// The simulators, the fuzz targets and the benchmarks drive the state machine without sockets.
+#[cfg(feature = "__internals")]
+#[doc(hidden)]
+pub use self::table::RecordPool;
+#[doc(hidden)]
+pub use self::{
+    config::NodeIdentity,
+    message::{DecodeError, MessageError},
+    output::{MembershipOutput, StreamFailure, StreamRequestId},
+    state_machine::Membership,
+};
 
 pub(crate) use limits::{
     CLOCK_GENERATION_MAX, DATAGRAM_BYTES_MAX, SEAL_BYTES, SEED_BACKOFF_MAX, STREAM_BYTES_MAX,

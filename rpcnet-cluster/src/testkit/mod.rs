@@ -1,49 +1,17 @@
 //! A test cluster in one process, with an in-memory network and tokio's clock (feature `testkit`).
 //!
 //! With a paused clock, a test that waits until a failure is detected takes milliseconds. The nodes run the same code as in
-//! production; only the network is simulated. The feature `testkit` of `rpcnet-app` runs whole apps in such a cluster.
+//! production; only the network is simulated. The module `testkit` of `rpcnet-app` starts, pauses and kills apps in such a cluster.
 //!
 //! | event | method |
 //! |---|---|
-//! | a node starts or restarts | [`TestCluster::node`], [`TestNodeBuilder::start`] |
-//! | a node crashes | [`TestNode::kill`] |
-//! | a node shuts down, without or with draining | [`TestNode::shutdown`], [`TestNode::drain`] |
-//! | a worker reports itself as not ready, or as ready again | [`TestNode::set_not_ready`], [`TestNode::set_ready`] |
-//! | a process is suspended and resumed | [`TestNode::pause`], [`TestNode::resume`] |
-//! | the packets of a node are delayed | [`TestNode::set_extra_latency`] |
-//! | a network partition starts | [`TestCluster::partition`] |
-//! | a link fails in both directions or in one | [`TestCluster::disconnect`], [`TestCluster::disconnect_one_way`] |
-//! | a node cannot renew its [leases](TestNode::leases) | [`TestNode::disconnect_from_lease_store`] |
+//! | a network partition starts, or a link fails | those of [`TestCluster::network`] |
 //! | the shared store of keyed calls fails, or is slow | [`TestStore::stop`], [`TestStore::set_latency`] |
 //! | all links work again | [`TestCluster::heal`] |
 //! | datagrams are lost | [`TestCluster::set_loss`] |
 //!
-//! Wait for a view with [`TestCluster::converged`] or [`TestNode::wait_until_sees`] instead of a fixed time.
-//! [`TestNode::recorded_events`] returns all events that a node has received. [`for_each_seed`] runs a test with many
-//! seeds, and prints the command that repeats a failed run.
-//!
-//! ```
-//! use rpcnet_cluster::{ResilientClient, testkit::{TestCluster, TestNode}};
-//!
-//! async fn start_cluster() -> (TestNode, Vec<TestNode>) {
-//!     let cluster = TestCluster::new(7);
-//!     let client = cluster.node("client").start().await;
-//!     let mut workers = Vec::new();
-//!     for label in ["a", "b"] {
-//!         let worker = cluster.node(label).tag("role", "worker");
-//!         let worker = worker.serve(|server| server.register("compute", |bytes| async move { Ok(bytes) }));
-//!         workers.push(worker.start().await);
-//!     }
-//!     cluster.converged().await;
-//!     (client, workers)
-//! }
-//!
-//! # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
-//! let (client, workers) = start_cluster().await;
-//! workers[0].shutdown().await;
-//! assert!(ResilientClient::new(client.registry()).call("compute", vec![1, 2, 3]).await.is_ok());
-//! # }
-//! ```
+//! Wait for a view with [`TestCluster::converged`] instead of a fixed time. [`for_each_seed`] runs a test with many seeds, and prints
+//! the command that repeats a failed run.
 
 // A `node` has an `event_recorder`, and an `app_host` is the place of an `App`. All of them share the `store` and the `lease_store`.
 
@@ -69,14 +37,17 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 #[doc(hidden)]
-pub use self::app_host::AppHost;
-pub use self::node::{TestNode, TestNodeBuilder};
+pub use self::{
+    app_host::AppHost,
+    event_recorder::RecordedEvent,
+    node::{TestNode, TestNodeBuilder},
+};
 use self::{
     app_host::AppNode,
     lease_store::{LEASE_STORE_IP, LeaseTable, TestLeaseStore},
     node::RunningNode,
 };
-pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed, store::TestStore};
+pub use self::{seeded_runs::for_each_seed, store::TestStore};
 use crate::{ClusterMembership, base::NodeId, lease::Leases};
 
 const GOSSIP_PORT: u16 = 7946;
@@ -95,23 +66,6 @@ pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// A test cluster: an in-memory network and its nodes.
 ///
 /// The handle is cheap to clone, and all clones refer to the same cluster.
-///
-/// ```
-/// use rpcnet_cluster::testkit::TestCluster;
-///
-/// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
-/// let cluster = TestCluster::new(7);
-/// let (a, b, c) = (cluster.node("a").start().await, cluster.node("b").start().await, cluster.node("c").start().await);
-/// cluster.converged().await;
-///
-/// cluster.partition(&[&a], &[&b, &c]);
-/// a.wait_until_sees(&["a"]).await; // takes seconds of virtual time, and a millisecond of real time
-/// b.wait_until_sees(&["b", "c"]).await;
-///
-/// cluster.heal();
-/// cluster.converged().await;
-/// # }
-/// ```
 #[derive(Debug, Clone)]
 pub struct TestCluster {
     network: MemoryNetwork,
@@ -165,9 +119,10 @@ impl TestCluster {
         &self.network
     }
 
-    /// Returns the settings for a new node.
+    /// Returns the settings for a node without an `App`, for the tests of RpcNet.
     ///
     /// Each label has its own host. To restart a node on the same host, use its label again.
+    #[doc(hidden)]
     pub fn node(&self, label: &str) -> TestNodeBuilder {
         let (ip, id) = self.new_process(label);
         TestNodeBuilder::new(self.clone(), label, ip, id)
@@ -217,17 +172,20 @@ impl TestCluster {
 
     /// Disconnects all nodes of one side from all nodes of the other side. Datagrams between them are lost, and streams
     /// stall.
+    #[doc(hidden)]
     pub fn partition(&self, one: &[&TestNode], other: &[&TestNode]) {
         let ips = |side: &[&TestNode]| side.iter().map(|node| node.ip()).collect::<Vec<_>>();
         self.network.partition(&ips(one), &ips(other));
     }
 
     /// Disconnects two nodes from each other.
+    #[doc(hidden)]
     pub fn disconnect(&self, one: &TestNode, other: &TestNode) {
         self.network.disconnect(one.ip(), other.ip());
     }
 
     /// Blocks the packets from one node to another. Packets in the other direction still arrive.
+    #[doc(hidden)]
     pub fn disconnect_one_way(&self, from: &TestNode, to: &TestNode) {
         self.network.disconnect_one_way(from.ip(), to.ip());
     }

@@ -21,9 +21,8 @@ const SEED_VARIABLE: &str = "RPCNET_SEED";
 ///
 /// for_each_seed(0..3, |seed| async move {
 ///     let cluster = TestCluster::new(seed);
-///     let (a, b) = (cluster.node("a").start().await, cluster.node("b").start().await);
-///     a.wait_until_sees(&["a", "b"]).await;
-///     b.wait_until_sees(&["a", "b"]).await;
+///     cluster.set_loss(0.05);
+///     // Start the apps, and call them.
 /// });
 /// ```
 ///

@@ -42,8 +42,7 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
 /// let cluster = TestCluster::new(7);
-/// let store = cluster.store();
-/// let worker = cluster.node("payments-1").store(&store).start().await;
+/// let store = cluster.store(); // for `cluster.app("payments-1").store(&store)`
 ///
 /// store.stop(); // new keyed calls fail with `StoreUnavailable`
 /// store.start(); // the records are still there

@@ -49,6 +49,7 @@ pub struct Request {
     /// retries a call that did not run over a new connection. Default: true. Set it to false if another server can run the call.
     pub wait_for_capacity: bool,
     /// Whether the invoker records the call in the [metrics](crate::metrics) of the client. Default: true.
+    #[doc(hidden)]
     pub measure: bool,
     /// Whether the method has a stream as an argument or as the result.
     pub streaming: bool,

@@ -73,8 +73,7 @@ impl CallTimer {
         }
     }
 
-    /// Like [`finish`](Self::finish), and also records a later failure of the response stream. Not part of the API.
-    #[doc(hidden)]
+    /// Like [`finish`](Self::finish), and also records a later failure of the response stream.
     #[inline]
     pub fn finish_and_watch(&mut self, result: &mut Result<Response, Status>) {
         if let (Some(call), Ok(response @ Response { items: Some(_), .. })) = (&self.0, &mut *result) {

@@ -31,6 +31,7 @@ use std::{
 
 use parking_lot::Mutex;
 
+#[doc(hidden)]
 pub use super::call_end::CallTimer;
 use crate::{
     base::{Code, MethodId, ResponseKind, Status, shard},
@@ -159,12 +160,6 @@ pub struct FallbackMessages {
     pub count: u64,
 }
 
-/// Returns the outcome of a call for metrics and traces: `OK`, `APP_ERROR` if the method returned an error, or the
-/// [name](Code::name) of the code.
-pub fn status_code(result: &Result<Response, Status>) -> &'static str {
-    Outcome::of(result.as_ref()).name()
-}
-
 /// The end at which a call is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
@@ -180,8 +175,8 @@ pub enum Side {
 pub struct CallDurations {
     /// The full name, such as `Orders/get`, or [`OTHER_METHOD`].
     pub method: MethodName,
-    /// The [outcome](status_code). It is `CANCELLED` at a client that dropped the call, and at a server whose client stopped
-    /// waiting well before the deadline.
+    /// The outcome: `OK`, `APP_ERROR` if the method returned an error, or the [name](Code::name) of the code. It is `CANCELLED` at a
+    /// client that dropped the call, and at a server whose client stopped waiting well before the deadline.
     pub status_code: &'static str,
     /// The number of calls in each [bucket](BUCKET_BOUNDS_MICROS), without those of the lower buckets.
     pub buckets: [u64; BUCKET_BOUNDS_MICROS.len() + 1],

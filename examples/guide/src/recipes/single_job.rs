@@ -31,7 +31,7 @@ async fn send_reminders(lease: Lease, outbox: &Outbox) {
 #[tokio::test]
 async fn the_job_moves_to_another_worker_at_a_shutdown() -> rpcnet::Result<()> {
     let settings = start_inventory().await?;
-    let leases = TestCluster::new(1).node("store").start().await.leases();
+    let leases = TestCluster::new(1).leases("store");
     let leases = leases.duration(std::time::Duration::from_secs(10));
     let (outbox, mut tokens) = mpsc::unbounded_channel();
 

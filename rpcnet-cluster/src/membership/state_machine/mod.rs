@@ -441,12 +441,6 @@ impl Membership {
         self.detector.can_reach(&self.table, id)
     }
 
-    /// Returns Lifeguard's local health score, from 0 (healthy) to 8. A node with a higher score waits longer before it
-    /// suspects others.
-    pub fn local_health(&self) -> u8 {
-        self.detector.health_score()
-    }
-
     /// Returns whether this node is isolated: neither members nor seeds respond to it. An isolated node suspects no
     /// member.
     pub fn is_isolated(&self) -> bool {

@@ -30,7 +30,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("TlsBuilder", &["development"]),
     ("QuicBuilder", &[]),
     ("ClusterMembershipBuilder", &["starting", "without_gossip"]),
-    ("MembershipConfig", &["new"]),
+    ("MembershipConfig", &["new", "requires_reconciliation"]),
     ("Leases", &["new"]),
     ("HttpServerBuilder", &["read_only_token"]),
 ];
