@@ -50,8 +50,6 @@ pub(super) struct Turn<'a> {
 /// The result of a query.
 pub(super) enum Reply {
     Note(HandoverNote),
-    /// The worker is of an earlier release, and would run a query like a call.
-    NoHandover,
     /// The worker shares its records with the target.
     SameRecords,
     /// The worker does not run this call.
@@ -68,8 +66,6 @@ pub(super) enum TurnEnd {
     Released { release: Release, missed: Vec<NodeId>, records: ServerRecords },
     /// This worker has the record.
     Found(Arc<Endpoint>),
-    /// This worker cannot release the request id.
-    Stays(Arc<Endpoint>),
     /// A worker has accepted this later turn.
     Lost(u64),
     /// The request can have run on a worker that this client cannot ask for its result.
@@ -84,7 +80,8 @@ pub(super) struct Release {
     /// The preceding workers that have denied access.
     pub(super) denied: Vec<NodeId>,
     pub(super) has_found_record: bool,
-    pub(super) tie: Option<Tie>,
+    /// Whether the worker may only return a recorded result. It runs the request only if its method permits a second run.
+    pub(super) is_untraceable: bool,
     pub(super) asked: BTreeSet<u64>,
 }
 
@@ -96,15 +93,6 @@ pub(super) struct PastTurns {
     pub(super) asked: BTreeSet<u64>,
 }
 
-/// A restriction for the further attempts of a call.
-#[derive(Clone, Copy)]
-pub(super) enum Tie {
-    /// The worker cannot release the request id.
-    Stays,
-    /// A worker can return a recorded result, but does not run the request unless its method permits a second run.
-    Untraceable,
-}
-
 impl Release {
     /// Sends the attempt to a worker that can have its record. If it has none and was missed, it returns a note.
     pub(super) fn to_record(worker: Arc<Endpoint>, turn: u64) -> Self {
@@ -114,7 +102,7 @@ impl Release {
             has_searched: false,
             denied: Vec::new(),
             has_found_record: false,
-            tie: None,
+            is_untraceable: false,
             asked: BTreeSet::new(),
         }
     }
@@ -232,10 +220,7 @@ impl<'a> Turn<'a> {
                 (note.turn != self.number).then_some(TurnEnd::Lost(note.turn))
             }
             Reply::SameRecords => None,
-            Reply::NoHandover if !rejects_call && !Arc::ptr_eq(&worker, self.target) => {
-                Some(TurnEnd::Stays(worker))
-            }
-            Reply::NoHandover | Reply::Rejected | Reply::Denied | Reply::Unreachable => {
+            Reply::Rejected | Reply::Denied | Reply::Unreachable => {
                 self.skipped.insert(name_of(id));
                 None
             }
@@ -269,7 +254,7 @@ impl<'a> Turn<'a> {
             has_searched: self.has_searched,
             denied,
             has_found_record: false,
-            tie: None,
+            is_untraceable: false,
             asked: self.asked.clone(),
         };
         TurnEnd::Released { release, missed, records: self.records }

@@ -151,10 +151,6 @@ pub struct ServerRecords {
     pub id: Uuid,
     /// Whether the server states that its store is for several processes. A copy of a file has the same id too.
     pub is_shared: bool,
-    /// False for release 0.2.0, which has run no call in plain JSON.
-    pub reads_plain_json: bool,
-    /// Whether a query can omit its arguments. The server replies with `UndecodableArguments` if a layer needs them.
-    pub accepts_short_queries: bool,
     /// When the client received `terms`.
     pub received_at: Instant,
     /// `None` for a server that does not take part in handovers. It would run a query.

@@ -225,29 +225,14 @@ impl Request {
         }
 
         let is_query = || terms.handover.is_some_and(|handover| handover.is_query());
-        if server.handover.is_none() && is_query() {
-            let message =
-                "the server runs a release of RpcNet that cannot hand a request id over; upgrade it";
-            return Err(Status::new(Reason::Unspecified, Executed::No, message));
-        }
         if let Some(caller) = self.options.get_on_behalf_of() {
             check_on_behalf(caller, &self.name, server, is_query())?;
         }
-        // It would run the call with the permissions of this worker. Routes came with the same release as short queries.
-        if !server.accepts_short_queries && self.request_id.is_none() && self.options.names_http_caller() {
-            let message = "the server runs a release of RpcNet without `route`; upgrade it";
-            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        if !server.has_full_protocol {
+            self.adapt_to_basic_server(server, is_query())?;
         }
-        // Its record would belong to this worker, and another one would run the step again.
-        if !server.accepts_steps && self.step_of().is_some() {
-            let message = "the server runs a release of RpcNet without steps; upgrade it";
-            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
-        }
-        if let Some(mark) = self.options.get_resume_mark().filter(|mark| mark.is_continuation()) {
-            self.check_continuation(mark, server)?;
-        }
-        if !server.accepts_named {
-            self.adapt_to_old_release()?;
+        if let Some(mark) = self.continuation() {
+            self.check_room_for_mark(mark)?;
         }
 
         match self.layout {
@@ -265,15 +250,15 @@ impl Request {
         self.request_id.and(self.options.step()).map(|step| &step.caller)
     }
 
-    /// Returns an error unless the server checks the mark of a continuation. It could otherwise send the stream from its start.
-    #[cold]
-    fn check_continuation(&self, mark: &ResumeMark, server: &MethodVersions) -> Result<(), Status> {
-        // Both came with release 0.2.2.
-        if server.handover.is_none() {
-            let message = "the server runs a release of RpcNet that cannot resume streams; upgrade it";
-            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
-        }
+    /// Returns the mark if the call continues a stream.
+    #[inline]
+    fn continuation(&self) -> Option<&ResumeMark> {
+        self.options.get_resume_mark().filter(|mark| mark.is_continuation())
+    }
 
+    /// Returns an error if the mark does not fit into the metadata. Without it, the server could send the stream from its start.
+    #[cold]
+    fn check_room_for_mark(&self, mark: &ResumeMark) -> Result<(), Status> {
         let metadata = self.options.sent_metadata(self.options.current_parent().as_ref());
         mark.add_to(metadata.as_deref()).map(drop).map_err(|error| {
             let message = format!("cannot add `{}` to the metadata: {error}", ResumeMark::NAME);
@@ -299,18 +284,36 @@ impl Request {
         self.fingerprint != 0 && self.options.get_named_codec() == Some(true)
     }
 
-    /// Release 0.2.0 has neither the named codec nor plain JSON. It would read the base64 of bytes as the bytes, and run
-    /// the call of an HTTP client with the permissions of this node.
+    /// Refuses a call that a basic server would run with another meaning, and converts the named codec to JSON.
+    ///
+    /// Such a server skips the fields that it lacks. It would run a query as a call, a step or the call of an HTTP client as a call of
+    /// this process, and a continuation from the start of its stream. In plain JSON, it would read the base64 of bytes as the bytes.
     #[cold]
-    fn adapt_to_old_release(&mut self) -> Result<(), Status> {
-        if self.payload.starts_with(plain_json::PREFIX) || self.options.names_http_caller() {
-            let message = "the server runs a release of RpcNet without plain JSON; upgrade it, or call the path without `/api`";
-            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
-        }
-        if self.accepts_named() { self.convert_from_named() } else { Ok(()) }
-    }
+    fn adapt_to_basic_server(&mut self, server: &MethodVersions, is_query: bool) -> Result<(), Status> {
+        let refuse = |reason, feature: &str| {
+            let message = format!(
+                "the server implements only the basic protocol, without {feature}; run it with RpcNet 0.2.5 or later"
+            );
+            Err(Status::new(reason, Executed::No, message))
+        };
 
-    fn convert_from_named(&mut self) -> Result<(), Status> {
+        if is_query {
+            // After `IncompatibleMethod`, the handover would continue without this server, which can have the record.
+            return refuse(Reason::Unspecified, "the handover of a request id");
+        }
+        if self.step_of().is_some() {
+            return refuse(Reason::IncompatibleMethod, "steps");
+        }
+        if self.options.names_http_caller() || self.payload.starts_with(plain_json::PREFIX) {
+            return refuse(Reason::IncompatibleMethod, "calls of HTTP clients and plain JSON");
+        }
+        if self.continuation().is_some() && server.handover.is_none() {
+            return refuse(Reason::IncompatibleMethod, "resumed streams");
+        }
+        if !self.accepts_named() {
+            return Ok(());
+        }
+
         let convert = |message: &Bytes| match Codec::of_message(message) {
             Codec::Named => named_to_json(message),
             _ => Ok(message.clone()),
@@ -421,8 +424,7 @@ fn check_on_behalf(
             format!("the name in `on_behalf_of` must have 1 to {max} bytes, and no control characters");
         return Err(Status::new(Reason::Unencodable, Executed::No, message));
     }
-    // Relayed reports came with the same release as short queries.
-    if !(server.accepts_on_behalf || method.is_report() && server.accepts_short_queries) {
+    if !(server.accepts_on_behalf || method.is_report() && server.has_full_protocol) {
         let message =
             "the server accepts no calls on behalf of others; set its `ServerBuilder::allow_on_behalf`";
 
@@ -472,49 +474,58 @@ impl fmt::Display for MethodName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::step_call::StepCall;
+    use crate::{base::Handover, call::step_call::StepCall};
 
-    #[test]
-    fn only_the_reads_of_a_step_are_sent_to_an_earlier_release() {
-        let id = Uuid::from_u128(7);
-        let step = StepCall {
-            caller: OnBehalfOf::new("web"),
-            rejected_at: None,
-            step: None,
-            attempts: parking_lot::Mutex::default(),
-        };
-        let mut request = Request::untyped("Bank/pay", "", CallOptions::new());
-        request.options.set_step(Arc::new(step));
-        assert!(request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).is_ok());
+    /// Returns the reason for which the call is not sent to a basic server. Any other server must accept it.
+    fn refusal(mut request: Request, terms: AttemptTerms) -> Option<Reason> {
+        request.adapt_to(&MethodVersions::default().with_full_protocol(true), terms).unwrap();
 
-        request.request_id = Some(id);
-        let status = request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).unwrap_err();
-        assert_eq!((status.reason(), status.executed()), (Reason::IncompatibleMethod, Executed::No));
+        let status = request.adapt_to(&MethodVersions::default(), terms).err()?;
+        assert!(status.message().contains("only the basic protocol"), "{status}");
+        assert_eq!(status.executed(), Executed::No);
+        Some(status.reason())
+    }
+
+    fn refusal_of(payload: &'static [u8], options: CallOptions) -> Option<Reason> {
+        refusal(Request::untyped("Files/store", payload, options), AttemptTerms::default())
     }
 
     #[test]
-    fn the_http_client_of_a_routed_call_is_not_sent_to_an_earlier_release() {
-        let mut server = MethodVersions::default();
-        server.accepts_named = true;
+    fn a_basic_server_gets_only_the_reads_of_a_step() {
+        let send = |request_id| {
+            let step = StepCall {
+                caller: OnBehalfOf::new("web"),
+                rejected_at: None,
+                step: None,
+                attempts: parking_lot::Mutex::default(),
+            };
+            let mut request = Request { request_id, ..Request::untyped("Bank/pay", "", CallOptions::new()) };
+            request.options.set_step(Arc::new(step));
+            refusal(request, AttemptTerms::default())
+        };
 
-        let mut request = Request::untyped("Carts/get", "", CallOptions::new().mark_http_caller());
-        assert!(request.adapt_to(&server, AttemptTerms::default()).is_err());
-        assert!(request.adapt_to(&server.with_short_queries(true), AttemptTerms::default()).is_ok());
+        assert_eq!(send(None), None);
+        assert_eq!(send(Some(Uuid::from_u128(7))), Some(Reason::IncompatibleMethod));
     }
 
     #[test]
-    fn only_the_start_of_a_resumable_stream_is_sent_to_an_earlier_release() {
-        let send = |mark| {
-            let mut request = Request::untyped("Log/follow", "", CallOptions::new().resume_mark(mark));
-            request
-                .adapt_to(&MethodVersions::default(), AttemptTerms::default())
-                .map_err(|status| (status.reason(), status.executed()))
-        };
+    fn a_basic_server_gets_no_query() {
+        let request = Request::untyped("Bank/pay", "", CallOptions::new());
+        assert_eq!(refusal(request, Handover::LOOKUP.into()), Some(Reason::Unspecified));
+    }
 
-        assert_eq!(send(ResumeMark::start()), Ok(()));
-        assert_eq!(
-            send(ResumeMark::continuation("after", None)),
-            Err((Reason::IncompatibleMethod, Executed::No))
-        );
+    #[test]
+    fn a_basic_server_gets_no_call_of_an_http_client_and_no_plain_json() {
+        assert_eq!(refusal_of(Codec::JSON_PREFIX, CallOptions::new()), None);
+        assert_eq!(refusal_of(b"", CallOptions::new().mark_http_caller()), Some(Reason::IncompatibleMethod));
+        assert_eq!(refusal_of(plain_json::PREFIX, CallOptions::new()), Some(Reason::IncompatibleMethod));
+    }
+
+    #[test]
+    fn a_basic_server_gets_only_the_start_of_a_resumable_stream() {
+        let send = |mark| refusal_of(b"", CallOptions::new().resume_mark(mark));
+
+        assert_eq!(send(ResumeMark::start()), None);
+        assert_eq!(send(ResumeMark::continuation("after", None)), Some(Reason::IncompatibleMethod));
     }
 }

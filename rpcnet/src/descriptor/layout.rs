@@ -139,7 +139,7 @@ impl MethodLayout {
     /// Returns the codecs in which a client should encode a call to this server, so that it needs no conversion.
     #[inline]
     pub(crate) fn codecs_for(&self, server: &MethodVersions) -> Codecs {
-        let named = server.accepts_named;
+        let named = server.has_full_protocol;
         // A call in JSON is converted from bincode, whose encoder detects the values that need a check.
         Codecs {
             bincode: !named || server.contains(self.descriptor.id, self.fingerprint),

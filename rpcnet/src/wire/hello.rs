@@ -45,8 +45,8 @@ const FIXED_BYTES: usize = 26;
 /// The flag of a connector that sends only keyed calls. A draining server accepts no other connections.
 const KEYED_ONLY: u8 = 1;
 
-/// The flag of an acceptor that reads the named codec.
-const NAMED: u8 = 2;
+/// The flags `NAMED`, `SHORT_QUERIES` and `STEPS` of an acceptor. Each server of RpcNet sets all three.
+const FULL_PROTOCOL: u8 = 2 | 64 | 128;
 
 /// The flag of an end that offers compression. It is used if both ends set it.
 const LZ4: u8 = 4;
@@ -59,12 +59,6 @@ const ON_BEHALF: u8 = 16;
 
 /// The flag of a connector that does not wait for a starting server, and of the reply of such a server.
 const STARTING: u8 = 32;
-
-/// The flag of an acceptor that accepts the query of a handover without the arguments of its call.
-const SHORT_QUERIES: u8 = 64;
-
-/// The flag of an acceptor that reads the mark of a step.
-const STEPS: u8 = 128;
 
 /// The flag in `more` of an end that reads BULK frames. They are used if both ends set it.
 const BULK: u8 = 1;
@@ -120,16 +114,13 @@ impl ServerInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MethodVersions {
     entries: Arc<[u32]>,
-    /// The flag [`NAMED`].
-    pub(crate) accepts_named: bool,
+    /// Whether the hello has the flags [`FULL_PROTOCOL`] and the terms of a handover. Another implementation can omit them, and is
+    /// then a *basic* server.
+    pub(crate) has_full_protocol: bool,
     /// The flag [`SHARED_RECORDS`].
     pub(crate) shares_records: bool,
     /// The flag [`ON_BEHALF`].
     pub(crate) accepts_on_behalf: bool,
-    /// The flag [`SHORT_QUERIES`].
-    pub(crate) accepts_short_queries: bool,
-    /// The flag [`STEPS`].
-    pub(crate) accepts_steps: bool,
     /// Present if the keyed methods take part in handovers.
     pub(crate) handover: Option<HandoverTerms>,
 }
@@ -154,16 +145,12 @@ impl MethodVersions {
         Self { entries: entries.into(), ..Self::default() }
     }
 
-    pub(crate) fn with_named(self, accepts_named: bool) -> Self {
-        Self { accepts_named, ..self }
+    pub(crate) fn with_full_protocol(self, has_full_protocol: bool) -> Self {
+        Self { has_full_protocol, ..self }
     }
 
     pub(crate) fn with_shared_records(self, shares_records: bool) -> Self {
         Self { shares_records, ..self }
-    }
-
-    pub(crate) fn with_short_queries(self, accepts_short_queries: bool) -> Self {
-        Self { accepts_short_queries, ..self }
     }
 
     pub(crate) fn with_on_behalf(self, accepts_on_behalf: bool) -> Self {
@@ -245,11 +232,9 @@ impl Hello {
         let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
         let flags = if self.starting { flags | STARTING } else { flags };
         let flags = if self.offers_compression { flags | LZ4 } else { flags };
-        let flags = if methods.accepts_named { flags | NAMED } else { flags };
+        let flags = if methods.has_full_protocol { flags | FULL_PROTOCOL } else { flags };
         let flags = if methods.shares_records { flags | SHARED_RECORDS } else { flags };
         let flags = if methods.accepts_on_behalf { flags | ON_BEHALF } else { flags };
-        let flags = if methods.accepts_short_queries { flags | SHORT_QUERIES } else { flags };
-        let flags = if methods.accepts_steps { flags | STEPS } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, if self.offers_bulk { BULK } else { 0 }]);
@@ -296,10 +281,11 @@ impl Hello {
         let Some(extension) = bytes.get(FIXED_BYTES..FIXED_BYTES + extension) else { return Ok(None) };
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
         let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
-        let methods = methods.with_named(flags & NAMED != 0).with_shared_records(flags & SHARED_RECORDS != 0);
-        let methods =
-            methods.with_on_behalf(flags & ON_BEHALF != 0).with_short_queries(flags & SHORT_QUERIES != 0);
-        let methods = MethodVersions { accepts_steps: flags & STEPS != 0, ..methods };
+        let has_full_protocol = flags & FULL_PROTOCOL == FULL_PROTOCOL && methods.handover.is_some();
+        let methods = methods
+            .with_full_protocol(has_full_protocol)
+            .with_shared_records(flags & SHARED_RECORDS != 0)
+            .with_on_behalf(flags & ON_BEHALF != 0);
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),

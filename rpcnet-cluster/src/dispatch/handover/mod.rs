@@ -9,12 +9,11 @@
 //! | the worker has the record | the attempt goes there |
 //! | it has noted the target, and names further targets | the client asks those too |
 //! | it has accepted a later turn | the client starts again with a later one |
-//! | it is of a release without handovers | the client starts again, with that worker as the target |
 //! | it was missed by another client | the client also asks the next worker |
 //! | it never runs this call | the client continues without it |
 //! | it has just become silent | the client waits a few seconds, or until gossip reports its failure |
 //! | it cannot be reached, or denies access | the client continues without it, and `missed` reports this to it later |
-//! | it fails in another way, for example in its store | the attempt fails |
+//! | it fails in another way, for example in its store, or it has no handovers | the attempt fails |
 //!
 //! Two clients cannot both run the request if they contact one common worker. That worker names the target of the earlier turn to the
 //! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See `rpcnet::workspace::Handover`.
@@ -24,7 +23,6 @@ mod owners;
 mod query;
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -45,7 +43,7 @@ use super::{
     attempt_recorder::now,
     call::Call,
     plan::Plan,
-    turn::{Release, Tie, Turn, TurnEnd, name_of},
+    turn::{Release, Turn, TurnEnd, name_of},
 };
 use crate::{
     base::{NodeId, jittered_backoff},
@@ -101,7 +99,7 @@ impl<'a> HandoverRun<'a> {
     /// Takes turns until the attempt can go to `target`, or to the worker that keeps the request id.
     pub(super) async fn run(
         &self,
-        mut target: Arc<Endpoint>,
+        target: Arc<Endpoint>,
         is_id_unsent: bool,
     ) -> Result<Release, QueryFailure> {
         if is_id_unsent {
@@ -118,7 +116,6 @@ impl<'a> HandoverRun<'a> {
         }
 
         let mut conflicts = self.notes().count();
-        let mut staying = BTreeSet::new();
         loop {
             // The first conflict is usually with a turn that has ended.
             if conflicts > 1 {
@@ -128,7 +125,7 @@ impl<'a> HandoverRun<'a> {
             match self.take_turn(&target, turn, conflicts == 0).await? {
                 TurnEnd::Released { release, missed, records } => {
                     report_missed(self.call, missed, &records);
-                    return Ok(Release { tie: (!staying.is_empty()).then_some(Tie::Stays), ..release });
+                    return Ok(release);
                 }
                 TurnEnd::Found(worker) => {
                     tracing::debug!(call = %Printable(&self.call.request.name), %worker, "request id stays with its record");
@@ -138,14 +135,13 @@ impl<'a> HandoverRun<'a> {
                         ..Release::to_record(worker, turn_after(turn))
                     });
                 }
-                TurnEnd::Stays(worker) if staying.insert(worker.instance()) => {
-                    (target, turn) = (worker, turn_after(turn));
-                }
-                // Two workers that cannot release the request id can each have its record.
-                TurnEnd::Stays(_) | TurnEnd::Untraceable => {
-                    let tie = Some(Tie::Untraceable);
+                TurnEnd::Untraceable => {
                     // A further search would end here again.
-                    return Ok(Release { has_searched: true, tie, ..Release::to_record(target, turn) });
+                    return Ok(Release {
+                        has_searched: true,
+                        is_untraceable: true,
+                        ..Release::to_record(target, turn)
+                    });
                 }
                 TurnEnd::Lost(later) => (turn, conflicts) = (turn_after(later), conflicts + 1),
             }

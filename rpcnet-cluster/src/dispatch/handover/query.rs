@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Reason, Request, Status,
-    workspace::{CallSpan, Failure, FailureKind, Handover, ServerRecords, plain_json},
+    workspace::{CallSpan, Failure, FailureKind, Handover, ServerRecords},
 };
 use tokio::time::Instant;
 
@@ -48,14 +48,8 @@ pub(super) async fn ask(
     if target.is_some_and(|target| target.id == records.id) {
         return Ok(Reply::SameRecords);
     }
-    if !records.reads_plain_json && call.request.payload.starts_with(plain_json::PREFIX) {
-        return Ok(Reply::Rejected);
-    }
-    if records.terms.is_none() {
-        return Ok(Reply::NoHandover);
-    }
 
-    let is_short = records.accepts_short_queries && call.request.arguments_len() > INCLUDED_BYTES_MAX;
+    let is_short = call.request.arguments_len() > INCLUDED_BYTES_MAX;
     let send = async {
         match send_query(call, span, worker, query, is_short).await {
             Err(failure) if is_short && failure.status.reason() == Reason::UndecodableArguments => {

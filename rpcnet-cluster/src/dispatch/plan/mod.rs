@@ -29,7 +29,7 @@ use super::{
     call::Call,
     call_report::{AttemptEnd, CallReport},
     retry::{AttemptFailure, GiveUpReason, Parallel, RetryDecision, RetryPolicy, RetrySchedule},
-    turn::{PastTurns, Release, Tie},
+    turn::{PastTurns, Release},
     verdict::{Cost, Retry, Verdict},
 };
 use crate::{endpoint::Endpoint, metrics, registry::Snapshot};
@@ -255,12 +255,10 @@ impl<'a> Plan<'a> {
         self.handle_turn(Handover { turn: release.turn, step });
 
         let Call { request, shared, .. } = &self.call;
-        match release.tie {
-            Some(Tie::Stays) => self.schedule.pin(release.worker.instance()),
-            Some(Tie::Untraceable) => {
-                request.tracking_id().into_iter().for_each(|id| shared.request_ids.mark_untraceable(id));
-            }
-            None => {}
+        if release.is_untraceable
+            && let Some(id) = request.tracking_id()
+        {
+            shared.request_ids.mark_untraceable(id);
         }
         self.log.has_foreign_attempt |= release.has_found_record;
         self.log.has_new_note = false;

@@ -139,8 +139,8 @@ impl Cluster {
         builder.bind(SocketAddr::new(worker_ip(number), port)).await.unwrap()
     }
 
-    /// Starts a worker whose hello ends before the terms of a handover, as that of release 0.2.1 does.
-    async fn start_earlier_release(&self, number: u8) {
+    /// Starts a worker whose hello ends before the terms of a handover, as that of another implementation can.
+    async fn start_basic_worker(&self, number: u8) {
         self.serve(number, 81).await;
         let host = self.network.host(worker_ip(number));
         let address = move |port| SocketAddr::new(worker_ip(number), port).into();
@@ -440,7 +440,7 @@ async fn a_request_that_went_to_an_unknown_worker_has_an_unknown_outcome() {
     let stale = cluster.process(2, 1..2).await.payments.pay(Uuid::from_u128(1), 10).await.unwrap_err();
     assert_eq!(stale.reason(), Some(Reason::DedupWindowExceeded), "{stale}");
 
-    // A client of an earlier release sends the same call as a plain channel.
+    // A plain channel takes no part in handovers.
     let channel =
         Channel::builder(SocketAddr::new(worker_ip(1), 80)).transport(cluster.network.host(worker_ip(203)));
     let plain = PaymentsClient::new(channel.connect_lazy()).pay(Uuid::from_u128(1), 10).await.unwrap_err();
@@ -449,24 +449,37 @@ async fn a_request_that_went_to_an_unknown_worker_has_an_unknown_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_ids_stay_with_a_worker_of_an_earlier_release() {
+async fn workers_without_handovers_serve_keyed_calls() {
     let cluster = Cluster::with_old_workers(0..0).await;
-    cluster.start_earlier_release(1).await;
+    cluster.start_basic_worker(1).await;
+    cluster.start_basic_worker(2).await;
+
+    let workers = cluster.process(1, 1..3).await.pay(1..21).await;
+    assert!(workers.contains(&1) && workers.contains(&2));
+    assert_eq!(cluster.process(2, 1..3).await.pay(1..21).await, workers);
+    cluster.assert_paid_once(20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_id_never_leaves_a_worker_without_handovers() {
+    let cluster = Cluster::with_old_workers(0..0).await;
+    cluster.start_basic_worker(1).await;
     cluster.process(1, 1..2).await.pay(1..21).await;
 
     cluster.start_worker(2).await;
     let process = cluster.process(2, 1..3).await;
-    assert_eq!(process.pay(1..41).await, [1; 40]);
-    cluster.assert_paid_once(40);
-
-    // The new worker has notes of the last request ids before it becomes their owner.
-    sleep(Duration::from_secs(360)).await;
-    assert_eq!(process.pay(41..61).await, [1; 20]);
-    sleep(Duration::from_secs(20)).await;
-    assert_eq!(cluster.process(3, 1..3).await.pay(41..61).await, [1; 20]);
-
-    assert!(process.pay(61..81).await.contains(&2));
-    cluster.assert_paid_once(80);
+    let mut refusals = 0;
+    for id in 1..21 {
+        match process.payments.pay(Uuid::from_u128(id), 10).await {
+            Ok(worker) => assert_eq!(worker, 1),
+            Err(error) => {
+                assert!(error.to_string().contains("only the basic protocol"), "{error}");
+                refusals += 1;
+            }
+        }
+    }
+    assert!(refusals > 0);
+    cluster.assert_paid_once(20);
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::*;
-use crate::{CallOptions, Codec, Reason, Request, wire::MethodVersions};
+use crate::Codec;
 
 const ROOT: Parameters<'_> = Parameters { names: &["root"], aliases: &[] };
 
@@ -128,15 +128,4 @@ fn deep_responses_are_errors() {
 
     let keys = format!("{}1{}", r#"{"$map":[["#.repeat(64), ",1]]}".repeat(64));
     assert!(Output::Plain.convert(&keys).unwrap_err().to_string().contains("keys of maps"));
-}
-
-#[test]
-fn is_not_sent_to_a_server_of_92f950c() {
-    let mut call = Request::untyped("Files/store", request(&Node::Empty, Output::Plain), CallOptions::new());
-
-    assert_eq!(
-        call.adapt_to(&MethodVersions::default(), crate::call::AttemptTerms::default()).unwrap_err().reason(),
-        Reason::IncompatibleMethod
-    );
-    call.adapt_to(&MethodVersions::default().with_named(true), crate::call::AttemptTerms::default()).unwrap();
 }

@@ -110,8 +110,7 @@ impl RequestDispatcher {
         router.pass_worker_to_routes();
         settings.method_limits.apply(&router, &admission);
 
-        let mut methods = router.method_versions().with_on_behalf(true);
-        methods.accepts_steps = true;
+        let methods = router.method_versions().with_full_protocol(true).with_on_behalf(true);
 
         let store = settings.store.or_else(|| development_store(&router, settings.cache, started_at));
         let cache = IdempotencyCache::new(settings.cache, store, started_at);

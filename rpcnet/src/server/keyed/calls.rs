@@ -58,10 +58,7 @@ impl KeyedCalls {
             terms.uptime = opened_at.elapsed();
         }
 
-        methods
-            .with_handover(terms)
-            .with_short_queries(true)
-            .with_shared_records(self.cache.records.is_shared())
+        methods.with_handover(terms).with_shared_records(self.cache.records.is_shared())
     }
 
     /// Returns whether there can be retries of keyed calls that no other server can answer.

@@ -138,7 +138,7 @@ impl Router {
             let types = service.methods.first().and_then(|method| method.type_arguments);
             facts.extend(types.into_iter().flat_map(TypeArguments::facts));
         }
-        MethodVersions::new(versions.chain(facts.into_iter().map(Fact::into_version))).with_named(true)
+        MethodVersions::new(versions.chain(facts.into_iter().map(Fact::into_version)))
     }
 
     fn add(&mut self, ids: &[MethodId], route: Arc<Route>) -> Result<(), DuplicateMethod> {

@@ -74,6 +74,33 @@ async fn works_in_the_same_process() {
     assert!(events.next().await.is_none());
 }
 
+#[tokio::test(start_paused = true)]
+async fn continues_in_the_same_process() {
+    #[rpc_trait]
+    trait Log {
+        #[rpc(read, resume = "after", cursor = "id")]
+        async fn follow(&self, after: Option<u32>) -> rpcnet::Result<Streaming<Event>>;
+    }
+
+    /// Each stream breaks after two items.
+    struct Relay;
+
+    impl Log for Relay {
+        async fn follow(&self, after: Option<u32>) -> rpcnet::Result<Streaming<Event>> {
+            let breaks_at = after.map_or(2, |id| id + 3);
+            Ok(Plan::ENDLESS.events(after).try_map(move |event| {
+                if event.id == breaks_at {
+                    return Err(Status::new(Reason::Draining, rpcnet::Executed::Yes, "the source stops"));
+                }
+                Ok(event)
+            }))
+        }
+    }
+
+    let mut events = LogClient::in_process(Relay).follow(None).await.unwrap();
+    read_ids(&mut events, 0..7).await;
+}
+
 /// Opens streams at the same time.
 async fn open_streams(feed: &FeedClient, count: usize) -> Vec<Result<Streaming<Event>, Reason>> {
     let mut calls = JoinSet::new();

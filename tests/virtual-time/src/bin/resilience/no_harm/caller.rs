@@ -15,7 +15,6 @@ use tokio::{
 };
 
 use super::{
-    earlier_release::CallerHost,
     history::EndedCall,
     plan::{Call, Cause, DISTANCE, Discovery, Method},
     run::Run,
@@ -55,18 +54,6 @@ async fn start(cluster: &TestCluster, run: &Arc<Run>, process: usize) -> rpcnet:
     let app = run.identify(cluster.app(&format!("caller-{process}")), "web");
 
     match run.plan.discovery(process) {
-        Discovery::Member if run.plan.has_earlier_release => {
-            let run = Arc::clone(run);
-            let join = |settings| {
-                run.configure_app(settings)
-                    .with_node(|node| {
-                        let host = node.configured_transport();
-                        node.transport(CallerHost { host, run })
-                    })
-                    .join()
-            };
-            app.start(join).await
-        }
         Discovery::Member => app.start(|settings| run.configure_app(settings).join()).await,
         Discovery::Caller => app.connect_with(|settings| run.configure_app(settings).connect()).await,
         Discovery::List => {

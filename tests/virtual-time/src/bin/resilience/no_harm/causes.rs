@@ -40,7 +40,6 @@ fn count_in_races(plan: &Plan, history: &History) -> Vec<Count> {
         ("not_ready", "workers that were not ready", not_ready.count()),
         ("shedding", "workers whose layer shed load", shedding.count()),
         ("missed", "workers that a process could not ask", missed.count()),
-        ("earlier_release", "workers of an earlier release", plan.has_earlier_release.into()),
         ("own_stores", "clusters with a store per worker", (plan.records == Records::OwnStores).into()),
         ("shared_store", "clusters with a shared store", (plan.records == Records::SharedStore).into()),
         ("frozen_views", "processes that did not learn of a new worker", plan.frozen_view.iter().count()),

@@ -7,7 +7,6 @@ mod caller;
 mod causes;
 mod checker;
 mod driver;
-mod earlier_release;
 mod handler;
 mod history;
 mod layer;

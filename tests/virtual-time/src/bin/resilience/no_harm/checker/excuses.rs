@@ -26,7 +26,6 @@ excuses! {
     LAYER_REJECTED = "layer_rejected", 750, "a keyed call failed at a layer, or because the records were full";
     NO_OTHER_WORKER = "no_other_worker", 110, "a worker refused a keyed call while another one had a fault";
     NO_TOKEN = "no_token", 250, "a keyed call failed before its token was accepted";
-    NO_HANDOVER = "no_handover", 2, "request ids stayed with a broken worker of an earlier release";
     DISCONNECTED = "disconnected", 30, "a call lost contact with its attempt in a kill, a pause or an outage of the network";
     AT_DEADLINE = "at_deadline", 1, "a write reached its deadline before its other attempt was confirmed as cancelled";
     UNHEALTHY_WORKER = "unhealthy_worker", 2, "a call of the usual length got a backup on a worker with a fault";

@@ -278,8 +278,6 @@ impl Checker<'_> {
             .map(ToString::to_string)
             .collect();
 
-        let is_violated = events.len() > permitted
-            && !self.excuse(NO_HANDOVER, worker == 0 && self.plan.has_earlier_release);
-        is_violated.then(|| Violation::new(KEYED_NOT_MOVED, events))
+        (events.len() > permitted).then(|| Violation::new(KEYED_NOT_MOVED, events))
     }
 }

@@ -32,8 +32,6 @@ pub(super) struct Plan {
     pub(super) frozen_view: Option<(usize, Duration)>,
     /// From when the failed calls of one worker must have led to a probe of the other one, which has recovered.
     pub(super) probed_at: Option<Duration>,
-    /// Whether worker 0 appears to be of a release without handovers.
-    pub(super) has_earlier_release: bool,
     /// `None` for the default.
     pub(super) drain_time: Option<Duration>,
     /// `None` for one tier of workers without limits, whose callers are members.

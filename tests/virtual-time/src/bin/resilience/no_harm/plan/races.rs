@@ -89,19 +89,15 @@ impl Plan {
                     | Cause::Outage(_)
             )
         };
-        if !is_long && plan.faults.iter().all(is_plain) {
-            match rng.u8(..4) {
-                0 => plan.has_earlier_release = true,
-                1 => plan.draw_short_pause(rng),
-                _ => {}
-            }
+        if !is_long && plan.faults.iter().all(is_plain) && rng.u8(..4) == 1 {
+            plan.draw_short_pause(rng);
         }
 
         let ends_early = plan.calls.iter().all(|call| call.at < Duration::from_secs(40));
         if !is_long && ends_early && rng.u8(..8) == 0 {
             plan.add_unknown_worker();
         }
-        if plan.entries_max.is_none() && !plan.has_earlier_release {
+        if plan.entries_max.is_none() {
             plan.records = match rng.u8(..8) {
                 0 => Records::OwnStores,
                 1 => Records::SharedStore,
