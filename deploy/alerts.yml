@@ -171,7 +171,7 @@ groups:
           summary: The {{ $labels.store }} store of {{ $labels.instance }} needs a higher {{ $labels.limit }}; the log has the value
 
       - alert: RpcNetCertificateExpiring
-        # The renewal is overdue in the last fifth of the lifetime, and at most for a week. Release 0.2.3 lacks the second metric.
+        # The renewal is overdue in the last fifth of the lifetime, and at most for a week.
         expr: >
           rpc_certificate_expiry_timestamp_seconds{job=~"rpcnet.*"} - time() < 7 * 86400
           unless rpc_certificate_renewal_timestamp_seconds{job=~"rpcnet.*"} > time()

@@ -91,7 +91,7 @@ async fn count_replicas(channel: Channel) -> Option<usize> {
 }
 
 /// Adds the registry feed to a worker. Without a rule of its own, it gets the callers of `rpcnet/members`, which has the same data.
-/// Layers always see that name, so that those of earlier releases guard both methods.
+/// Layers always see that name, so that a layer that guards it guards both methods.
 pub(crate) fn serve_feed(
     server: &mut Server,
     node: &ClusterMembership,

@@ -102,7 +102,7 @@ fn split_limits(url: &str) -> Result<(&str, CacheLimits), StartError> {
 #[cfg(feature = "redb")]
 async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
     let rest = url.strip_prefix("redb://").or_else(|| url.strip_prefix("redb:")).unwrap_or_default();
-    // Earlier releases take a question mark as a part of the name.
+    // The name of an existing file can contain a question mark.
     let has_parameters = rest.contains('?') && !std::path::Path::new(rest).exists();
     let (path, limits) = if has_parameters { split_limits(rest)? } else { (rest, CacheLimits::default()) };
 

@@ -75,16 +75,13 @@ pub(crate) async fn read<T: DeserializeOwned>(
     let options = channel.default_options().or(&CallOptions::new().timeout(READ_TIMEOUT));
     let mut response = channel.with(asking_for_texts(options)).call(method, argument).await?;
 
+    let invalid = |error| invalid_report(format_args!("invalid response of {method}: {error}"));
     if is_relayed(channel) {
-        // An earlier release returns its own report.
-        let too_old = |_| Status::new(Reason::UnknownMethod, Executed::No, "the worker relays no reports");
-        let relayed: Relayed = Codec::Json.decode(&response).map_err(too_old)?;
+        let relayed: Relayed = Codec::Json.decode(&response).map_err(invalid)?;
         response = relayed.map_err(|denial| Status::new(Reason::PermissionDenied, Executed::No, denial))?;
     }
 
-    Codec::Json
-        .decode(&response)
-        .map_err(|error| invalid_report(format_args!("invalid response of {method}: {error}")))
+    Codec::Json.decode(&response).map_err(invalid)
 }
 
 /// Returns whether a channel leads to another worker than the one whose reports it returns.
@@ -107,11 +104,6 @@ pub(crate) fn is_unknown_method(error: &CallError) -> bool {
 /// Returns the methods that the error for an unknown method lists, if it has a list.
 pub(crate) fn callable_methods(error: &CallError) -> Option<Vec<&str>> {
     Sentence::callable_methods(error.status()?)
-}
-
-/// Returns whether the error for an unknown method comes from the gossip port of an earlier release.
-fn lists_gossip_method(error: &CallError) -> bool {
-    callable_methods(error).is_some_and(|names| names.last() == Some(&"rpcnet.cluster"))
 }
 
 /// The members as one node sees them, sorted by name.
@@ -411,7 +403,7 @@ async fn open_any_address(
 
 /// Connects to a seed and reads its view.
 async fn open(seed: &Address, connector: &Connector) -> Result<OpenSeed, String> {
-    let (channel, is_encrypted_gossip) = connect_to_either_port(seed, connector).await?;
+    let channel = connect_to_either_port(seed, connector).await?;
 
     let reason = match read_view(&channel).await {
         Ok(view) => {
@@ -423,16 +415,10 @@ async fn open(seed: &Address, connector: &Connector) -> Result<OpenSeed, String>
             }
             return Ok((channel, Ok(view)));
         }
-        Err(error) if is_unknown_method(&error) && (is_encrypted_gossip || lists_gossip_method(&error)) => {
-            return Err(format!(
-                "the node at {seed} runs an earlier release of RpcNet, which shows its members only to other members\n\
-                 Use the address of an upgraded node. `call`, `describe` and `bench` also work with the RPC address of an old worker."
-            ));
-        }
         Err(error) if is_unknown_method(&error) => format!(
-            "the server at {seed} does not serve its members: it is in no cluster, has no gossip, runs an earlier release of RpcNet, or \
-             does not call `ClusterMembership::serve_status`\nUse the gossip address of an upgraded node. Workers without gossip \
-             have no members, but `call` and `describe` work with their RPC addresses."
+            "the server at {seed} does not serve its members: it is in no cluster, has no gossip, or does not call \
+             `ClusterMembership::serve_status`\nUse the gossip address of a node. Workers without gossip have no members, but \
+             `call` and `describe` work with their RPC addresses."
         ),
         Err(error) if is_denied(&error) => error.to_string(),
         Err(error) => return Err(error.to_string()),
@@ -440,20 +426,20 @@ async fn open(seed: &Address, connector: &Connector) -> Result<OpenSeed, String>
     Ok((channel, Err(reason)))
 }
 
-/// Returns a channel, and whether it leads to an encrypted gossip port. Without encryption, both ports accept the same channel.
-async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result<(Channel, bool), String> {
+/// Connects to a gossip port or an RPC port. Without encryption, both ports accept the same channel.
+async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result<Channel, String> {
     let mut gossip_failure = None;
     if connector.has_gossip_key() && seed.path().is_none() {
         let channel = connector.gossip_channel(seed);
         match channel.ready().await {
-            Ok(()) => return Ok((channel, true)),
+            Ok(()) => return Ok(channel),
             Err(ConnectError::Handshake { reason, .. }) => gossip_failure = Some(reason),
             Err(error) => return Err(error.to_string()),
         }
     }
 
     let channel = connector.channel(seed, None);
-    let Err(error) = channel.ready().await else { return Ok((channel, false)) };
+    let Err(error) = channel.ready().await else { return Ok(channel) };
 
     Err(match (gossip_failure, &error) {
         (Some(reason), _) => format!(

@@ -22,7 +22,7 @@ impl AppBuilder {
     /// # Errors
     ///
     /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
-    /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
+    /// without gossip do not, nor do those with another `RPCNET_CLUSTER`.
     pub async fn connect(self) -> Result<ResilientClient, StartError> {
         // Boxed, so that the crates that await this future do not compile it again.
         fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<ResilientClient, StartError>> {

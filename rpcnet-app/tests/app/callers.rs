@@ -288,8 +288,8 @@ async fn a_caller_stays_with_the_last_worker_if_the_others_have_crashed() {
     calls.assert_move_to(&[1]).await;
 }
 
-/// Starts a worker without the feed, as those of release 0.2.1 are.
-async fn start_earlier_worker(network: &TestNetwork, host: u8) -> ClusterMembership {
+/// Starts a worker from the separate builders, which add no feed.
+async fn start_worker_without_feed(network: &TestNetwork, host: u8) -> ClusterMembership {
     let (ip, memory) = (TestNetwork::ip(host), network.0.host(TestNetwork::ip(host)));
     let server = Server::builder().transport(memory.clone()).service(InventoryServer::new(Stock(7)));
     let mut server = server.bind(format!("{ip}:7001")).await.unwrap();
@@ -304,16 +304,16 @@ async fn start_earlier_worker(network: &TestNetwork, host: u8) -> ClusterMembers
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_of_an_earlier_release_is_no_seed_but_gets_calls() {
+async fn a_worker_without_the_feed_is_no_seed_but_gets_calls() {
     let network = TestNetwork::new();
-    let _earlier = start_earlier_worker(&network, 1).await;
+    let _without_feed = start_worker_without_feed(&network, 1).await;
 
     let started_at = Instant::now();
     let error = network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap_err();
-    assert_contains(error, &["10.0.0.1:7001", "serves no list of workers", "0.2.1", "RPCNET_SEEDS"]);
+    assert_contains(error, &["10.0.0.1:7001", "serves no list of workers", "no `App`", "RPCNET_SEEDS"]);
     assert!(started_at.elapsed() < Duration::from_secs(1));
 
-    let _upgraded = start_worker(&network, 2, 2).await;
+    let _with_feed = start_worker(&network, 2, 2).await;
     let seeds = [("RPCNET_SEEDS", "10.0.0.1:7001,10.0.0.2:7001")];
     let client = network.app(CALLER_HOST, &seeds).connect().await.unwrap();
     assert_eq!(InventoryClient::new(client).count().await.unwrap(), 7);

@@ -1,4 +1,4 @@
-//! The futures that start and run a process can be spawned, and accept the same futures of a program as in earlier releases.
+//! The futures that start and run a process can be spawned. The future that stops an app need not be `Send`.
 
 use std::{cell::Cell, rc::Rc};
 

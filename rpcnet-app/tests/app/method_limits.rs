@@ -333,7 +333,7 @@ async fn the_diagnosis_of_a_client_names_the_variable_for_a_method_that_times_ou
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_diagnosis_has_no_line_for_an_earlier_release_or_a_name_that_a_shell_would_interpret() {
+async fn the_diagnosis_has_no_line_for_a_worker_without_patterns_or_a_name_that_a_shell_would_interpret() {
     let worker = TestWorker::start("", TWO_SLOTS).await;
     worker.burst().await;
 

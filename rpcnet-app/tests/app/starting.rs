@@ -76,7 +76,7 @@ async fn delays_no_keyed_call_under_api() {
     .await;
 }
 
-/// Clients of release 0.2.2 then leave it out of their handovers.
+/// Clients then leave it out of their handovers.
 #[tokio::test(start_paused = true)]
 async fn announces_that_it_has_no_service_yet() {
     let (_cluster, [ready, _, loading]) = start_workers(1).await;

@@ -98,11 +98,7 @@ impl Investigation {
     /// Returns a problem if the worker is missing from a known cluster, or has not reached its seeds.
     fn check_membership(&mut self, cluster: Option<&Cluster>, member: Option<&Member>) -> Option<Problem> {
         let Some(view) = cluster.and_then(|cluster| cluster.view().ok()) else {
-            self.record(
-                "membership",
-                None,
-                "not checked; pass the gossip address of an upgraded node with --seeds",
-            );
+            self.record("membership", None, "not checked; pass the gossip address of a node with --seeds");
             return None;
         };
 
@@ -172,7 +168,7 @@ impl Investigation {
                 self.evidence.probe = Some(Probe::Denied(error.to_string()));
             }
             Err(error) if is_unknown_method(&error) => {
-                self.record("calls", None, "not checked; it runs an earlier release, or does not call `ClusterMembership::serve_status`");
+                self.record("calls", None, "not checked; it does not call `ClusterMembership::serve_status`");
                 self.evidence.probe = lists_no_method(&error).then_some(Probe::NoCallableMethod);
             }
             Err(error) => {

@@ -1,6 +1,6 @@
-//! Each command against a server that refuses it, is gone, is not RpcNet, or is of an earlier release.
+//! Each command against a server that refuses it, is gone, or is not RpcNet.
 
-use rpcnet::{AppError, Codec, Server, ServerBuilder};
+use rpcnet::{Codec, Server, ServerBuilder};
 use rpcnet_cluster::status::{MEMBERS_METHOD, Member, MemberPage, MemberState};
 use uuid::Uuid;
 
@@ -56,7 +56,7 @@ fn member(number: u16, state: MemberState, is_cut_off: bool) -> Member {
         addr: ([127, 0, 0, 1], number).into(),
         rpc_addr: None,
         capacity: None,
-        tags: [("rpcnet.services", "Orders,Stock"), ("rpcnet.version", "0.2.0")]
+        tags: [("rpcnet.services", "Orders,Stock"), ("rpcnet.version", "0.3.0")]
             .map(|(key, value)| (key.into(), value.into()))
             .into(),
         generation: 1,
@@ -128,18 +128,6 @@ fn a_server_that_refuses_the_credentials() {
 }
 
 #[test]
-fn the_gossip_port_of_an_earlier_release() {
-    let address = serve(
-        Server::builder()
-            .register("rpcnet.cluster", |_| async { Err(AppError::msg("message is truncated")) }),
-    );
-    assert_all_fail(
-        |command| Output::of(&mut rpcnet(&with_seeds(command, &address))),
-        &["earlier release", "upgraded node"],
-    );
-}
-
-#[test]
 fn a_list_of_members_that_is_invalid_or_does_not_end() {
     let invalid =
         serve(Server::builder().register(MEMBERS_METHOD, |_| async { Ok("[".repeat(100_000).into()) }));
@@ -163,12 +151,12 @@ The network is partitioned.
 
 The side of shop-1: 2 nodes
   NAME    STATE  GOSSIP       RPC  SERVICES      VERSION  TAGS
-  shop-1  alive  127.0.0.1:1  -    Orders,Stock  0.2.0    -
-  shop-3  alive  127.0.0.1:3  -    Orders,Stock  0.2.0    -
+  shop-1  alive  127.0.0.1:1  -    Orders,Stock  0.3.0    -
+  shop-3  alive  127.0.0.1:3  -    Orders,Stock  0.3.0    -
 
 The other side: 1 node
   NAME    STATE   GOSSIP       RPC  SERVICES      VERSION  TAGS
-  shop-2  failed  127.0.0.1:2  -    Orders,Stock  0.2.0    -
+  shop-2  failed  127.0.0.1:2  -    Orders,Stock  0.3.0    -
 
 2 alive, 1 failed, as seen by shop-1
 ";

@@ -147,7 +147,7 @@ fn calls_a_server_that_serves_neither_its_members_nor_its_schema() {
 
     assert_eq!(run(&["call", "Orders/double", "[21]"]).json(), 42);
     run(&["call", "Orders/place", &order(1)]).expect(2, &["pass --request-id"]);
-    run(&["members"]).expect(2, &["earlier release", "gossip address"]);
+    run(&["members"]).expect(2, &["serve_status", "gossip address"]);
     run(&["services"]).expect(2, &["serve_schema"]);
     cluster.run(&["top", "-n", "1"]).expect(2, &["serve_status"]);
 

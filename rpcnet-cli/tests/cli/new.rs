@@ -178,7 +178,7 @@ fn converts_the_addresses_of_git_and_pins_a_revision() {
         (&["ssh://APKAEIBAERJR2EXAMPLE@git.example/r"], "ssh://APKAEIBAERJR2EXAMPLE@git.example/r"),
         (&["myalias:org/r.git"], "ssh://myalias/org/r.git"),
         (&["file:///srv/a@b.c/r.git"], "file:///srv/a@b.c/r.git"),
-        (&[URL, "--rev", "71c31bd5"], "https://git.example/rpcnet.git?rev=71c31bd5"),
+        (&[URL, "--rev", "90640fc8"], "https://git.example/rpcnet.git?rev=90640fc8"),
         (&[URL, "--tag", "v\"1\"}x"], "https://git.example/rpcnet.git?tag=v\"1\"}x"),
         (&[URL, "--branch", "next"], "https://git.example/rpcnet.git?branch=next"),
     ];
@@ -364,8 +364,8 @@ fn explains_an_invalid_name_or_source() {
         rejects(&["shop", "--git", address], "`git@HOST:PATH`");
     }
     rejects(&["shop", "--git", URL, "--rev", ""], "--rev needs");
-    rejects(&["shop", "--git", URL, "--rev", "71c31bd5", "--tag", "v1"], "cannot be used with");
-    rejects(&["shop", "--path", ".", "--rev", "71c31bd5"], "cannot be used with");
+    rejects(&["shop", "--git", URL, "--rev", "90640fc8", "--tag", "v1"], "cannot be used with");
+    rejects(&["shop", "--path", ".", "--rev", "90640fc8"], "cannot be used with");
     rejects(&["shop", "--path", "."], "the top folder");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }

@@ -210,7 +210,7 @@ impl ClusterMembershipBuilder {
         self.config.cluster_name()
     }
 
-    /// Joins as a worker that does not serve yet. Clients of all releases send it no calls, and ask it for request ids only
+    /// Joins as a worker that does not serve yet. Clients send it no calls, and ask it for request ids only
     /// if it has records. For `rpcnet-app`.
     #[doc(hidden)]
     pub fn starting(self, has_records: bool) -> Self {

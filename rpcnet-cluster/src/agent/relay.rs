@@ -51,9 +51,6 @@ impl ClusterMembership {
             {
                 Ok(Err(error.to_string()))
             }
-            Err(error) if error.reason() == Some(Reason::IncompatibleMethod) => {
-                Ok(Err("it runs an earlier release, which accepts no relayed reads".to_owned()))
-            }
             report => Ok(Ok(report?)),
         }
     }

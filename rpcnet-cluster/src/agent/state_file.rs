@@ -19,7 +19,7 @@ const FILE_HEADER: &str = "rpcnet node";
 
 /// The newest version of the format that this release reads. A later version has the line `version N` after the header.
 ///
-/// Version 1 is written without this line, because earlier releases reject it and must read the file after a rollback.
+/// Version 1 is written without this line, as in the files of all releases.
 const FORMAT_VERSION: u32 = 1;
 
 /// The maximum size of a state file. Only the start of a larger file is read, to find its version.

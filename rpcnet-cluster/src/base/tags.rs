@@ -23,7 +23,7 @@ pub const DRAINING_TAG: &str = "rpcnet.draining";
 pub(crate) const STARTING_VALUE: &str = "starting";
 
 /// The tag of a node whose shutdown has begun, and which follows the rules in `partition/shutdown.rs`. [`DRAINING_TAG`] promises
-/// neither: operators and earlier releases set it too.
+/// neither: operators set it too.
 pub(crate) const LEAVING_TAG: &str = "rpcnet.leaving";
 
 /// The values of [`LEAVING_TAG`]: the usual one, and that of a node that may be cut off from the nodes that stay. They need the same space.
@@ -51,7 +51,7 @@ pub const IDENTITY_TAG: &str = "rpcnet.identity";
 /// [`ClusterMembership::announce_services`](crate::ClusterMembership::announce_services).
 pub const SERVICES_TAG: &str = "rpcnet.services";
 
-/// The tag with the version of RpcNet that a node runs, such as `0.2.0`.
+/// The tag with the version of RpcNet that a node runs, such as `0.3.0`.
 pub const VERSION_TAG: &str = "rpcnet.version";
 
 /// Splits the value of [`SERVICES_TAG`].

@@ -309,7 +309,7 @@ impl OwnComponents {
 fn is_as_suitable(worker: &Worker, request: &Request, own_types: TypeMatch) -> bool {
     let Some(announced) = worker.endpoint().server_types() else { return true };
 
-    // An earlier release in a list announces only the versions of its typed methods.
+    // A hello has room for 1000 entries. A server with more methods announces only their versions.
     let has_service = announced.serves(service_of(&request.name).unwrap_or_default()).unwrap_or_else(|| {
         let is_member = worker.services().next().is_some();
         is_member || request.fingerprint == 0 || announced.has_version(request.method, request.fingerprint)

@@ -15,8 +15,7 @@ use super::{
 };
 
 impl PartitionDetector {
-    /// Declares that the missing members have left, if none of them will return. Gossip then removes them from all baselines, also from
-    /// those of earlier releases.
+    /// Declares that the missing members have left, if none of them will return. Gossip then removes them from all baselines.
     pub(super) fn declare_departures(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
         // A leaving node only follows a peer with the quorum. It can have missed that peer's gossip, and no sync repeats a departure.
         let is_staying = self.witnesses.is_none();

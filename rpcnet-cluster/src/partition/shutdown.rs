@@ -9,7 +9,7 @@
 //!   form no baseline until they reach the quorum. Leaving nodes announce such a loss for those that join after it. A crash with evidence
 //!   does not count, or it would stop the writes until the next rollout.
 //!
-//! Nodes of earlier releases make no such announcement, so they always count as staying. A fixed size needs no witnesses.
+//! A fixed size needs no witnesses.
 
 use std::collections::BTreeSet;
 

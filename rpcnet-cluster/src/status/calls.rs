@@ -18,7 +18,6 @@ const FAILED_SHARE_MIN: f64 = 0.05;
 const CALLS_MIN: u64 = 3;
 
 /// The buckets of [`BUCKET_BOUNDS_MICROS`] by method, and then by outcome. The sum of the durations follows them, in microseconds.
-/// Releases before 0.2.3 neither send nor read it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CallCounts(pub BTreeMap<String, BTreeMap<String, Vec<u64>>>);
 

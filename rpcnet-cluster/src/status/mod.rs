@@ -52,8 +52,8 @@ pub const RELAY_METADATA: &str = "relay-to";
 
 /// The metadata with which a reader asks for the texts of errors in a [`ServerStatus`].
 ///
-/// An HTTP port forwards requests for reports with the identity of its node, and those of earlier releases cannot remove the texts. The
-/// ports of all releases drop headers with this prefix.
+/// An HTTP port forwards requests for reports with the identity of its node. It drops headers with this prefix, so an HTTP client cannot
+/// set this metadata.
 pub(crate) const TEXTS_METADATA: &str = "proxy-rpcnet-error-texts";
 
 /// Returns the options for a report with the texts of errors. The server decides whether the caller may read them.
@@ -70,7 +70,7 @@ pub type Relayed = Result<bytes::Bytes, String>;
 pub struct MemberPage {
     /// The node whose view this is.
     pub node: Uuid,
-    /// The name of its cluster. Releases up to 0.2.2 omit it.
+    /// The name of its cluster.
     pub cluster: Option<String>,
     /// False while the node has not reached any of its seeds.
     pub is_joined: bool,
@@ -221,8 +221,7 @@ pub fn remove_replaced(members: &mut Vec<Member>) -> Vec<Member> {
 pub struct ClientView {
     /// The identity with which the process calls workers.
     pub identity: Option<String>,
-    /// The worst standing of the worker. `None` if no registry has it, and for releases before 0.2.3.
-    #[serde(default)]
+    /// The worst standing of the worker. `None` if no registry has it.
     pub standing: Option<Standing>,
     /// Whether the process has an open connection to the worker.
     pub is_connected: bool,
@@ -261,66 +260,49 @@ pub struct MethodEjection {
 pub struct ServerStatus {
     /// The methods of the application, each with the identity patterns that may call it, or with `None` if it has no access rule.
     pub methods: BTreeMap<String, Option<Vec<String>>>,
-    /// The typed services by name. Empty for releases before 0.2.5.
-    #[serde(default)]
+    /// The typed services by name.
     pub services: BTreeMap<String, ServiceVersion>,
     /// The calls that the process has served.
     pub calls: CallCounts,
     /// The part of `calls` that got the response of an earlier call with the same request id.
-    #[serde(default)]
     pub replayed: CallCounts,
     /// The calls that the process has made, by the method whose handler made them. The name is empty for other calls.
-    #[serde(default)]
     pub sent: BTreeMap<String, CallCounts>,
-    /// The workers that the clients of the process have ejected, by name, without the texts of the errors. Empty for releases before 0.2.3.
-    #[serde(default)]
+    /// The workers that the clients of the process have ejected, by name, without the texts of the errors.
     pub ejected: Vec<(String, MethodEjection)>,
     /// The number of running calls.
     pub running: usize,
     /// The number of queued calls.
     pub queued: usize,
-    /// The queues of the methods. Empty for releases before 0.2.2.
-    #[serde(default)]
+    /// The queues of the methods.
     pub queues: BTreeMap<String, QueueStatus>,
     /// The patterns that set the limit of each of these methods in `RPCNET_METHOD_LIMITS`. Empty if the worker ignores that variable.
-    #[serde(default)]
     pub limit_patterns: BTreeMap<String, String>,
-    /// The time in which any call was waiting, in seconds. `None` for releases before 0.2.2.
-    #[serde(default)]
+    /// The time in which any call was waiting, in seconds.
     pub saturated_seconds: Option<f64>,
     /// Whether the store of keyed calls has failed its last check. Its error is only in the log, because it can name hosts.
     pub is_store_failing: bool,
-    /// `Some` if the records of keyed calls have almost reached a limit. `None` for releases before 0.2.4.
-    #[serde(default)]
+    /// `Some` if the records of keyed calls have almost reached a limit.
     pub full_store: Option<FullStore>,
-    /// The number of requests of each method that it has left unfinished in the last 10 min. Empty for releases before 0.2.4.
-    #[serde(default)]
+    /// The number of requests of each method that it has left unfinished in the last 10 min.
     pub unfinished: BTreeMap<String, usize>,
-    /// The open durable requests of its cluster in its store, by method. Empty for releases before 0.2.5.
-    #[serde(default)]
+    /// The open durable requests of its cluster in its store, by method.
     pub open_requests: Vec<OpenSummary>,
-    /// The last errors by method. `None` if the reader may not read them, and for releases before 0.2.4.
-    #[serde(default)]
+    /// The last errors by method. `None` if the reader may not read them.
     pub errors: Option<BTreeMap<String, Vec<ErrorSample>>>,
-    /// The limits that keep calls from starting. Empty for releases before 0.2.4.
-    #[serde(default)]
+    /// The limits that keep calls from starting.
     pub full_limits: Vec<FullLimit>,
-    /// `Some` if its node reaches too few nodes. `None` for releases before 0.2.4.
-    #[serde(default)]
+    /// `Some` if its node reaches too few nodes.
     pub lost_quorum: Option<LostQuorum>,
     /// `Some` if its node has lacked the quorum for long, for another reason.
-    #[serde(default)]
     pub stalled_quorum: Option<StalledQuorum>,
     /// `Some` if its node reaches more nodes than its fixed size.
-    #[serde(default)]
     pub surplus_nodes: Option<SurplusNodes>,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
-    /// Whether a certificate is in the last part of its lifetime. `None` for releases before 0.2.4.
-    #[serde(default)]
+    /// Whether a certificate is in the last part of its lifetime. `None` without a certificate.
     pub is_renewal_overdue: Option<bool>,
-    /// The problems of its certificates and revocation lists, each with its fix. Empty for releases before 0.2.5.
-    #[serde(default)]
+    /// The problems of its certificates and revocation lists, each with its fix.
     pub tls_problems: BTreeMap<String, String>,
 }
 
@@ -330,7 +312,6 @@ pub struct LostQuorum {
     pub(crate) visible: usize,
     pub(crate) needed: usize,
     pub(crate) total: usize,
-    #[serde(default)]
     pub(crate) has_fixed_size: bool,
 }
 

@@ -112,16 +112,22 @@ fn calls_to_unknown_methods_do_not_count_towards_the_failures_of_rare_methods() 
 }
 
 #[test]
-fn a_certificate_of_an_earlier_release_is_a_warning_in_its_last_week_and_then_an_error() {
-    let severity = |days: i64| {
-        let server =
-            ServerStatus { certificate_seconds_left: Some(days * 86_400), ..ServerStatus::default() };
+fn a_certificate_is_a_warning_when_its_renewal_is_overdue_and_then_an_error() {
+    let severity = |(days, is_overdue): (i64, bool)| {
+        let server = ServerStatus {
+            certificate_seconds_left: Some(days * 86_400),
+            is_renewal_overdue: Some(is_overdue),
+            ..ServerStatus::default()
+        };
         diagnose(&Evidence { server: Some(server), ..Evidence::default() })
             .first()
             .map(|problem| problem.severity)
     };
 
-    assert_eq!([8, 6, -1].map(severity), [None, Some(Severity::Warning), Some(Severity::Error)]);
+    assert_eq!(
+        [(6, false), (6, true), (-1, true)].map(severity),
+        [None, Some(Severity::Warning), Some(Severity::Error)]
+    );
 }
 
 #[test]
@@ -153,10 +159,12 @@ fn a_long_queue_is_a_problem_before_any_call_has_failed() {
 }
 
 #[test]
-fn a_status_can_lack_the_queues_and_have_unknown_fields() {
-    let json = r#"{"methods":{},"calls":{},"running":3,"queued":0,"is_store_failing":false,"later":1}"#;
-    let status: ServerStatus = rpcnet::Codec::Json.decode(json.as_bytes()).unwrap();
-    assert_eq!(status, ServerStatus { running: 3, ..ServerStatus::default() });
+fn a_status_can_have_unknown_fields() {
+    let status = ServerStatus { running: 3, ..ServerStatus::default() };
+    let known = rpcnet::Codec::Json.encode(&status).unwrap();
+
+    let json = [known.strip_suffix(b"}").unwrap(), br#","later":1}"#].concat();
+    assert_eq!(rpcnet::Codec::Json.decode::<ServerStatus>(&json).unwrap(), status);
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub(crate) const TEXT_BYTES_MAX: usize = 1 << 10;
 
 const HIDDEN: &str = "(hidden)";
 
-/// After these words, the messages of all releases can quote a value. They are found by their text, because a handler can include them
+/// After these words, a message can quote a value. They are found by their text, because a handler can include them
 /// in an error of its own. If they end with "of", a length follows.
 const BEFORE_VALUES: [(&str, Quoted); 12] = [
     ("cannot decode the arguments of ", Quoted::Argument),

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use crate::{base::MethodId, wire::MethodVersions};
 
-/// A statement about a service, as a hash. The hello lists it among the versions of methods, where earlier releases ignore it.
+/// A statement about a service, as a hash. The hello lists it among the versions of methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Fact(MethodId);
 

@@ -54,7 +54,7 @@ pub enum TypeMatch {
 pub struct ServerTypes(pub(crate) MethodVersions);
 
 impl ServerTypes {
-    /// Returns whether the server has this service, or `None` for a release that does not list its services.
+    /// Returns whether the server has this service, or `None` if its hello does not list its services.
     pub fn serves(&self, service: &str) -> Option<bool> {
         Fact::lists_services().is_in(&self.0).then(|| Fact::served(service).is_in(&self.0))
     }

@@ -79,7 +79,7 @@ impl Schema {
     /// [`ServerBuilder::serve_schema`](crate::ServerBuilder::serve_schema).
     pub const METHOD: &'static str = "rpcnet/schema";
 
-    /// The request for which [`METHOD`](Self::METHOD) returns a detailed schema. Earlier releases ignore it.
+    /// The request for which [`METHOD`](Self::METHOD) returns a detailed schema.
     #[doc(hidden)]
     pub const DETAILED_REQUEST: &'static str = "detailed";
 
@@ -116,7 +116,7 @@ impl Schema {
     /// Like [`to_json`](Self::to_json), but adds the content of `tag`, `untagged` and `flatten`, which it finds by decoding sample
     /// values. A [`check`] of two such files also reports a value that is lost in these types.
     ///
-    /// A later release can find more, and then writes another text. Earlier releases ignore the addition.
+    /// A later release can find more, and then writes another text.
     pub fn to_detailed_json(&self) -> String {
         #[derive(Serialize)]
         struct File<'s> {
@@ -185,7 +185,7 @@ pub struct ServiceSchema {
     /// Written only to a detailed file, for the same reason.
     #[serde(skip)]
     details: Unwritten<Option<Details>>,
-    /// The types according to `#[rpc_trait(schemars)]`. Release 0.2.0 ignores them.
+    /// The types according to `#[rpc_trait(schemars)]`.
     #[serde(default, skip_serializing_if = "is_default")]
     plain: Option<plain::StoredModel>,
 }

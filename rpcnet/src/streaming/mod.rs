@@ -144,7 +144,7 @@ impl<T> Streaming<T> {
     /// that breaks before its first item continues there. Use it if the position `None` means "from now on".
     ///
     /// The position passes through [`try_map`](Self::try_map), and through a service that returns the stream of another one. Clients ignore
-    /// it if their position is a `Vec`, or if they have release 0.2.2.
+    /// it if their position is a `Vec`.
     ///
     /// ```
     /// let (sender, versions) = rpcnet::Streaming::channel(8);

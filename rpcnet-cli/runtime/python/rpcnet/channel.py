@@ -365,7 +365,7 @@ class BaseClient:
             if is_result and call.headers.get(HEADER, START) != START and HEADER not in response.headers:
                 # The node has not checked the position, and may send the stream from its start.
                 await response.aclose()
-                message = f"{url} cannot resume streams: upgrade it, and let proxies pass the header {HEADER}"
+                message = f"{url} cannot resume streams: let proxies pass the header {HEADER}"
                 error = call.error(message, "unimplemented", "IncompatibleMethod", "no")
                 error.status = 501
                 return error, 0

@@ -139,7 +139,7 @@ export class Call {
   checkContinuation(response: Response): RpcError | undefined {
     if ((this.headers.get(HEADER) ?? START) === START || response.headers.has(HEADER)) return undefined;
 
-    const message = `${response.url} cannot resume streams: upgrade it, and let proxies pass the header ${HEADER}`;
+    const message = `${response.url} cannot resume streams: let proxies pass the header ${HEADER}`;
     const details = { code: "unimplemented", reason: "IncompatibleMethod", executed: "no", status: 501 } as const;
     return new RpcError(`${this.method.path}: ${message}`, details);
   }

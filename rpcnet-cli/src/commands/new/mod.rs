@@ -28,7 +28,7 @@ The project takes RpcNet from a repository or a folder, because the package `rpc
 
 Examples:
   rpcnet new shop --git https://git.example/rpcnet.git
-  rpcnet new services/shop --postgres --git git@git.example:org/rpcnet.git --rev 71c31bd5
+  rpcnet new services/shop --postgres --git git@git.example:org/rpcnet.git --rev 90640fc8
   rpcnet new shop --path ../rpcnet";
 
 pub(super) fn command() -> Command {

@@ -187,7 +187,7 @@ impl Stores {
                     self.has_response = true;
                     return Ok(Some((client.clone(), value)));
                 }
-                // An earlier release has no durable methods.
+                // A server lists requests only if it has a durable method, or serves its status.
                 Err(error) if is_unknown_method(&error) => {}
                 Err(error) if error.code() == Some(Code::InvalidArgument) => return Err(error),
                 Err(error) => failures.push((name.clone(), error.to_string())),
@@ -205,7 +205,9 @@ impl Stores {
         match self.unreadable.first_key_value() {
             _ if self.has_response => Ok(()),
             Some((name, error)) => Err(format!("cannot read the requests of {name}: {error}")),
-            None => Err("no running worker can list requests: that needs release 0.2.5, and `App` or a durable method".to_owned()),
+            None => {
+                Err("no running worker can list requests: that needs `App` or a durable method".to_owned())
+            }
         }
     }
 }

@@ -17,8 +17,7 @@ use crate::cluster::{CONCURRENT_READS_MAX, Cluster, Worker, is_denied, is_relaye
 /// The time for which one worker that does not respond can delay an update.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-const NO_STATUS: &str =
-    "no statistics: it runs an earlier release, or does not call `ClusterMembership::serve_status`";
+const NO_STATUS: &str = "no statistics: it does not call `ClusterMembership::serve_status`";
 
 /// The calls of one interval.
 #[derive(Debug, Default)]

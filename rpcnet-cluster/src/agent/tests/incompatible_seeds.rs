@@ -13,7 +13,7 @@ use crate::agent::gossip_transport::GossipTransport;
 use crate::test_support::log::TestLog;
 use crate::{Key, Keyring};
 
-/// A hello of protocol version 1. The release `2b7d8f3` sends it to a peer with another version, and closes the connection.
+/// A hello of protocol version 1. An acceptor sends it to a peer with another version, and closes the connection.
 const HELLO_1: &[u8] = b"RpcN\x01\x01\0\0\0\x04\x04\0\0\x01\0\0\0\x01\0\0\0\0\x04\0\0\0";
 
 /// The cluster name and the key of a node.

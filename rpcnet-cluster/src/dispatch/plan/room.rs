@@ -245,7 +245,7 @@ impl RoomSearch {
         }
 
         // A new call accepts the longer queue only if that takes less than half of its time. For a call that has waited, a report can be
-        // too long: a worker of release 0.2.2, or with a very long queue, ignores that the call keeps its place.
+        // too long: a worker with a very long queue ignores that the call keeps its place.
         let (first, first_wait) = *full.first()?;
         let can_stay = *has_waited || first_wait < call.time_left(now) / 2;
 

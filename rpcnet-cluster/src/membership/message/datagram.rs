@@ -15,7 +15,7 @@ pub(crate) struct Datagram {
     /// The number of the datagram among all that its sender has sent.
     pub(crate) sequence: u64,
     pub(crate) body: DatagramBody,
-    /// The [`addressee_hash`] of the member for which the updates are meant. Releases up to 0.2.2 neither send nor read it.
+    /// The [`addressee_hash`] of the member for which the updates are meant. A datagram without updates omits it.
     pub(crate) addressee: Option<u32>,
     pub(crate) updates: Vec<MemberUpdate>,
 }

@@ -16,8 +16,7 @@ pub(crate) const BUCKET_COUNT: usize = 256;
 pub(crate) enum PeerRequest {
     /// Joins the cluster with the sender's own record. The response is a page with all records, or a rejection.
     ///
-    /// With `known_addrs`, the receiver first checks that it belongs to the sender's cluster: see `lifecycle/join.rs`. Releases up to
-    /// 0.2.2 neither send nor read them.
+    /// With `known_addrs`, the receiver first checks that it belongs to the sender's cluster: see `lifecycle/join.rs`.
     Join { record: Box<MemberUpdate>, known_addrs: Vec<SocketAddr> },
     /// Requests the records that differ, by the hashes of the sender's buckets. The response is a page.
     Sync { bucket_hashes: Box<[u64; BUCKET_COUNT]> },

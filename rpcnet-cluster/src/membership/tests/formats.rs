@@ -21,7 +21,7 @@ use crate::membership::{
 use crate::test_support::fixture::Fixture;
 
 const FIXTURE: Fixture<'_> = Fixture("92f950c/gossip.txt");
-/// The fields and messages that are newer than release 0.2.2.
+/// The fields and messages that [`FIXTURE`] lacks.
 const ADDITIONS: Fixture<'_> = Fixture("gossip_additions.txt");
 const CLUSTER: u64 = 0xc1c2_c3c4_c5c6_c7c8;
 const GENERATION: Generation = Generation(1_700_000_000_123);

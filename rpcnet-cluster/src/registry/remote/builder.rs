@@ -57,8 +57,7 @@ impl RemoteRegistryBuilder {
         Self { follows_workers: true, ..self }
     }
 
-    /// Accepts only nodes with this [cluster name](crate::ClusterMembershipBuilder::cluster_name). Default: any name. Nodes of release
-    /// 0.2.1 and earlier do not check it.
+    /// Accepts only nodes with this [cluster name](crate::ClusterMembershipBuilder::cluster_name). Default: any name.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.access.cluster_name = Some(name.into());
         self

@@ -185,7 +185,7 @@ impl Follower {
             let Candidate { address, worker } = node;
             tracing::debug!(%address, %reason, "registry feed ended, trying the next node");
 
-            // A connection uses the first address of a name, whose node can be starting, or run a release without a feed.
+            // A connection uses the first address of a name, whose node can be starting, or serve no feed.
             if !self.is_fresh
                 && address.host().is_some()
                 && let addrs @ [_, _, ..] = &self.access.resolve(std::slice::from_ref(&address)).await[..]

@@ -61,8 +61,8 @@ pub(super) fn describe_start(addresses: &[Address]) -> Arc<str> {
 pub(super) fn advice_for_rejection(error: &Status) -> Option<&'static str> {
     match error.reason() {
         Reason::UnknownMethod => Some(
-            "It serves no list of workers: it runs RpcNet 0.2.1 or earlier, has no gossip, is no `App`, or is a gossip port. Use \
-             the RPC address of an upgraded worker, or join the cluster. For workers without gossip, set RPCNET_WORKERS instead",
+            "It serves no list of workers: it has no gossip, is no `App`, or is a gossip port. Use \
+             the RPC address of an `App` with gossip, or join the cluster. For workers without gossip, set RPCNET_WORKERS instead",
         ),
         Reason::PermissionDenied | Reason::Unauthenticated => Some(
             "An `App` shows its list to the callers that may call `rpcnet/feed`. If it requires a token, set `bearer_token`",

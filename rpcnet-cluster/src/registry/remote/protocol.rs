@@ -11,7 +11,7 @@ use crate::base::{Generation, Incarnation, Node, NodeId};
 /// The maximum number of nodes per message. This is at most about 30 KB, because the texts of a node fit into a datagram.
 pub(super) const NODES_PER_MESSAGE_MAX: usize = 32;
 
-/// The metadata in which a client names the cluster that it expects. Earlier releases ignore it.
+/// The metadata in which a client names the cluster that it expects.
 pub(super) const CLUSTER_METADATA: &str = "rpcnet-cluster";
 
 /// Returns the name of a cluster as a valid value of metadata.

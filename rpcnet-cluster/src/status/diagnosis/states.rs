@@ -5,9 +5,6 @@ use rpcnet::workspace::{FullLimit, Holder};
 use super::Problem;
 use crate::status::{LostQuorum, ServerStatus, StalledQuorum, SurplusNodes};
 
-/// The remaining validity below which a certificate of release 0.2.3 or earlier is a problem. Its report lacks the lifetime.
-const OLD_RELEASE_SECONDS_MIN: i64 = 7 * 86_400;
-
 impl LostQuorum {
     pub(crate) fn problem(self) -> Problem {
         let Self { visible, needed, total, has_fixed_size } = self;
@@ -86,7 +83,7 @@ pub(in crate::status) fn full_limit(FullLimit { setting, used, max, holder, .. }
 
 pub(super) fn certificate_problem(server: &ServerStatus) -> Option<Problem> {
     let seconds_left = server.certificate_seconds_left?;
-    let is_overdue = server.is_renewal_overdue.unwrap_or(seconds_left < OLD_RELEASE_SECONDS_MIN);
+    let is_overdue = server.is_renewal_overdue == Some(true);
 
     let fix = "replace the files of the certificate; the process reloads them without a restart";
     let expires_in = |time| {

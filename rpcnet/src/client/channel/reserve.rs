@@ -1,6 +1,6 @@
 //! The [reserve](crate::base::reserve) of `calls_max` and `buffered_bytes_max`.
 //!
-//! It is a further connection, so it needs nothing from the protocol, and works with the servers of all releases.
+//! It is a further connection, so it needs nothing from the protocol.
 
 use std::sync::Arc;
 

@@ -35,7 +35,7 @@ use super::{
     reader::{self, ReadValue, Reader},
 };
 
-/// The first bytes of each message. They start with the prefix of JSON, because earlier releases keep only that out of bincode.
+/// The first bytes of each message. They start with the prefix of JSON, because the protocol keeps only that out of bincode.
 pub(super) const PREFIX: &[u8] = b"\xffJSON\x01";
 
 /// The first byte of a value.

@@ -234,8 +234,8 @@ impl TrustedGateways {
 /// Returns the error for a lookup that finds no record.
 pub(crate) fn runs_at_port_error() -> Status {
     let message = format!(
-        "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RunsAtPort}; upgrade that worker, \
-         or add it to `ServerBuilder::trust_gateways`"
+        "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RunsAtPort}; add that worker \
+         to `ServerBuilder::trust_gateways`"
     );
     Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message)
 }

@@ -368,7 +368,7 @@ async fn a_lookup_needs_a_worker_and_an_allowed_http_client_and_reaches_no_layer
 
         let status = server.send(lookup, &COMMON_FAULTS[2..]).await.unwrap_err();
         match step {
-            None => assert!(status.message().contains("upgrade that worker"), "{status}"),
+            None => assert!(status.message().contains("add that worker to"), "{status}"),
             Some(_) => assert!(!note(Err(status)).has_record),
         }
     }

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
-    time::SystemTime,
 };
 
 use parking_lot::Mutex;
@@ -37,9 +36,4 @@ pub fn certificates_in_use() -> BTreeMap<Option<Identity>, Expiry> {
 /// Returns the problems of the certificates and revocation lists that this process has loaded. For the other crates of RpcNet.
 pub fn problems_in_use() -> BTreeSet<TlsProblem> {
     IN_USE.lock().iter().filter_map(Weak::upgrade).flat_map(|tls| tls.problems()).collect()
-}
-
-/// Like `certificates_in_use`, in the form of release 0.2.3.
-pub fn certificate_expiries() -> BTreeMap<Option<Identity>, SystemTime> {
-    certificates_in_use().into_iter().map(|(identity, expiry)| (identity, expiry.expires_at)).collect()
 }

@@ -66,7 +66,7 @@ use self::{
 #[doc(hidden)]
 pub use self::{
     expiry::Expiry,
-    in_use::{certificate_expiries, certificates_in_use, problems_in_use},
+    in_use::{certificates_in_use, problems_in_use},
     list_file::ListSection,
     pem::PemText,
     problem::TlsProblem,

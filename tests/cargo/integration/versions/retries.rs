@@ -217,16 +217,6 @@ async fn the_records_of_an_earlier_release_match_equal_values_while_they_run_and
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_of_an_earlier_release_replays_a_new_record_for_the_same_caller() {
-    let deployment = Deployment::new();
-    let earlier = deployment.old_mail(deployment.earlier_release());
-
-    assert_eq!(Caller::New(None).greet(&deployment.new_mail(deployment.server())).await, Ok(1));
-    assert_eq!(Caller::New(None).greet(&earlier).await, Ok(1));
-    assert_eq!(Caller::Old.greet(&earlier).await, REUSED);
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_bincode_of_other_values_does_not_match_the_record_of_an_earlier_release() {
     messages! {
         struct Old { tip: Option<u8>, count: u8, items: Vec<u8> }
