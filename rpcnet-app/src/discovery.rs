@@ -12,8 +12,7 @@ use rpcnet_cluster::{
     membership::{DRAINING_TAG, IDENTITY_TAG},
     status::{MEMBERS_METHOD, MemberPage},
 };
-
-use crate::exclusive::Exclusive;
+use sync_wrapper::SyncWrapper;
 
 /// The value of [`DRAINING_TAG`] until a worker serves.
 const STARTING: &str = "starting";
@@ -28,10 +27,10 @@ const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const FEED_METHOD: &str = "rpcnet/feed";
 
 /// Creates the registry of an app without gossip.
-pub(crate) type Source = Exclusive<Box<dyn FnOnce(Arc<dyn Transport>, Balancer) -> WorkerRegistry + Send>>;
+pub(crate) type Source = SyncWrapper<Box<dyn FnOnce(Arc<dyn Transport>, Balancer) -> WorkerRegistry + Send>>;
 
 pub(crate) fn static_source(names: String) -> Source {
-    Exclusive::new(Box::new(|transport, balancer| {
+    SyncWrapper::new(Box::new(|transport, balancer| {
         let list = WorkerRegistry::static_list([names]).share_request_ids();
         let registry = list.transport(Arc::clone(&transport)).balancing(balancer).build();
 

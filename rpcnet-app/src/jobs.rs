@@ -13,13 +13,12 @@ use rpcnet::{
     transport::BoxFuture,
     workspace::{task, watch},
 };
+use sync_wrapper::SyncWrapper;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until, timeout_at},
 };
 use tracing::error;
-
-use crate::exclusive::Exclusive;
 
 /// A future that completes when a job must end.
 pub(crate) type Stop = BoxFuture<'static, ()>;
@@ -30,7 +29,7 @@ type Start = Box<dyn FnOnce(Stop) -> BoxFuture<'static, Result<(), String>> + Se
 pub(crate) struct Job {
     /// Names the job in logs and errors, by its kind and the place at which the program has added it.
     name: String,
-    start: Exclusive<Start>,
+    start: SyncWrapper<Start>,
 }
 
 impl Job {
@@ -42,7 +41,7 @@ impl Job {
     {
         let start: Start =
             Box::new(|stop| Box::pin(async { start(stop).await.map_err(|error| error.to_string()) }));
-        Self { name: format!("the {kind} from {}", Location::caller()), start: Exclusive::new(start) }
+        Self { name: format!("the {kind} from {}", Location::caller()), start: SyncWrapper::new(start) }
     }
 
     /// Returns a job that first waits for `condition`.
@@ -54,7 +53,7 @@ impl Job {
                 start(stop).await
             })
         });
-        Self { name: self.name, start: Exclusive::new(start) }
+        Self { name: self.name, start: SyncWrapper::new(start) }
     }
 
     /// Logs an error or a panic, and returns it.

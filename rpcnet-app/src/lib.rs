@@ -101,7 +101,6 @@ mod components;
 mod discovery;
 mod environment;
 mod error;
-mod exclusive;
 mod jobs;
 pub mod prelude;
 mod process;

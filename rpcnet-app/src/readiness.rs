@@ -7,9 +7,10 @@ use rpcnet::{
     workspace::{error_due, watch},
 };
 use rpcnet_cluster::ClusterMembership;
+use sync_wrapper::SyncWrapper;
 use tokio::time::{sleep, timeout};
 
-use crate::{exclusive::Exclusive, jobs::catch_panic};
+use crate::jobs::catch_panic;
 
 /// The pause between two rounds of checks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -161,7 +162,7 @@ impl Readiness {
 /// The checks of one component.
 #[derive(Default)]
 pub(crate) struct Checks {
-    checks: Vec<(String, Exclusive<CheckFn>)>,
+    checks: Vec<(String, SyncWrapper<CheckFn>)>,
     /// The worker is not ready while this certificate is revoked.
     pub(crate) certificate: Option<Tls>,
 }
@@ -176,7 +177,7 @@ impl Checks {
             let result = check();
             Box::pin(async { result.await.map_err(|error| error.to_string()) })
         });
-        self.checks.push((name.to_owned(), Exclusive::new(check)));
+        self.checks.push((name.to_owned(), SyncWrapper::new(check)));
     }
 
     /// Unlike the other checks, this one does not delay the start. All replicas can share the certificate, and still be needed by

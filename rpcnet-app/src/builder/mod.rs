@@ -20,6 +20,7 @@ use rpcnet_cluster::{
     ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
 };
 use rpcnet_http::{HttpError, HttpServerBuilder};
+use sync_wrapper::SyncWrapper;
 
 use crate::{
     app::App,
@@ -27,13 +28,12 @@ use crate::{
     discovery::{self, Source},
     environment::Environment,
     error::StartError,
-    exclusive::Exclusive,
     process,
     store::TypedStore,
 };
 
 /// Changes the settings of one of the underlying builders.
-type Configure<B, R = B> = Exclusive<Box<dyn FnOnce(B) -> R + Send>>;
+type Configure<B, R = B> = SyncWrapper<Box<dyn FnOnce(B) -> R + Send>>;
 
 /// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment, except for
 /// `RPCNET_METHOD_LIMITS` and `RPCNET_DRAIN_SECONDS`. Seeds in code add to `RPCNET_SEEDS`.
@@ -243,7 +243,7 @@ impl AppBuilder {
     /// other workers, so several workers need a shared store.
     pub fn workers(mut self, lists: impl Stream<Item = Vec<ListedWorker>> + Send + 'static) -> Self {
         let source = |transport, balancer| WorkerRegistry::from_lists(lists, transport, balancer);
-        self.source = Some(Exclusive::new(Box::new(source)));
+        self.source = Some(SyncWrapper::new(Box::new(source)));
         self
     }
 
@@ -252,7 +252,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(ServerBuilder) -> ServerBuilder + Send + 'static,
     ) -> Self {
-        self.server_settings.push(Exclusive::new(Box::new(configure)));
+        self.server_settings.push(SyncWrapper::new(Box::new(configure)));
         self
     }
 
@@ -262,7 +262,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(ClusterMembershipBuilder) -> ClusterMembershipBuilder + Send + 'static,
     ) -> Self {
-        self.node_settings.push(Exclusive::new(Box::new(configure)));
+        self.node_settings.push(SyncWrapper::new(Box::new(configure)));
         self
     }
 
@@ -277,7 +277,7 @@ impl AppBuilder {
         mut self,
         configure: impl FnOnce(HttpServerBuilder) -> Result<HttpServerBuilder, HttpError> + Send + 'static,
     ) -> Self {
-        self.http_settings.push(Exclusive::new(Box::new(configure)));
+        self.http_settings.push(SyncWrapper::new(Box::new(configure)));
         self
     }
 
