@@ -174,26 +174,17 @@ fn is_from_kubernetes(name: &str, value: &OsStr) -> bool {
     name.contains("_SERVICE_") || name.contains("_PORT_") || name.ends_with("_PORT") && is_url
 }
 
-/// Finds syntax that a shell, a template or the reader of a file should have removed. The result lacks the value, which can be a secret.
-fn leftover_syntax(value: &str, has_secret: bool) -> Option<&'static str> {
-    let is_enclosed = |(start, end)| value.starts_with(start) && value.ends_with(end);
+/// Finds a placeholder or a comment, which a template or the reader of a file should have removed. The result lacks the value, which can
+/// be a secret.
+fn leftover_syntax(value: &str) -> Option<&'static str> {
     let has_pair = |(start, end)| value.split_once(start).is_some_and(|(_, rest)| rest.contains(end));
 
-    // A password can contain these by chance.
-    let has_bare_name = value.split('$').skip(1).any(|rest| rest.starts_with(char::is_alphabetic));
-    let has_short_form = !has_secret
-        && (has_bare_name || has_pair(("<", ">")) || has_pair(("%", "%")) && !value.contains(':'));
-
-    if has_short_form || [("$(", ")"), ("${", "}"), ("{{", "}}")].into_iter().any(has_pair) {
+    if [("$(", ")"), ("${", "}"), ("{{", "}}")].into_iter().any(has_pair) {
         Some(
             "seems to have a placeholder that was not replaced, so all processes get the same text; define its variable first",
         )
-    } else if value.split(is_blank).any(|word| word.starts_with(PREFIX)) {
-        Some("contains another variable, which is therefore not set; put each one on its own line")
     } else if value.contains(" #") || value.contains("\t#") {
         Some("has a comment, which counts as a part of the value; move it to its own line")
-    } else if [('[', ']'), ('{', '}')].into_iter().any(is_enclosed) && value.parse::<Uuid>().is_err() {
-        Some("is in brackets, which count as a part of the value; remove them")
     } else {
         None
     }
@@ -232,8 +223,7 @@ impl Variables {
 
         let not_utf8 = || StartError::Variable { name, problem: "the value is not UTF-8".to_owned() };
         let value = unquote(value.to_str().ok_or_else(not_utf8)?);
-        let has_secret = matches!(name, "RPCNET_STORE" | "RPCNET_MONITORING_TOKEN");
-        self.doubts.extend(leftover_syntax(value, has_secret).map(|doubt| (name, doubt)));
+        self.doubts.extend(leftover_syntax(value).map(|doubt| (name, doubt)));
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 

@@ -201,14 +201,10 @@ async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
     let file = format!("redb:{}&window=1h", folder.path().join("records").display());
     let cases = [
         ("RPCNET_NODE_ID", "$(POD_NAME)", "RPCNET_NODE_ID seems to have a placeholder"),
-        ("RPCNET_NODE_ID", "shop-$hostname", "placeholder"),
-        ("RPCNET_LABEL", "shop-%COMPUTERNAME%", "placeholder"),
         ("RPCNET_RPC_SEEDS", "127.0.0.1:1", "only callers"),
         ("RPCNET_CLUSTER", "{{ .Release.Name }}", "placeholder"),
         ("RPCNET_CLUSTER", "shop # hunter2", "comment"),
-        ("RPCNET_NODE_ID", "shop-1\rRPCNET_CLUSTER=shop", "another variable"),
         ("RPCNET_TAGS", "zone=${ZONE}", "placeholder"),
-        ("RPCNET_TAGS", "[role=shop]", "brackets"),
         ("RPCNET_TAGS", "role=shop;", "semicolon"),
         ("RPCNET_TAGS", "role=shop,role=bank", "repeats a key"),
         ("RPCNET_HTTP_PORT", "9090", "unknown environment variable"),
@@ -243,7 +239,7 @@ async fn correct_values_cause_no_warning() {
     let vars = [
         ("RPCNET_STORE", "memory://?window=30m&entries_max=10"),
         ("RPCNET_NODE_ID", "{0c9d1f0e-5b7a-4f7e-8f55-3a1b2c3d4e5f}"),
-        ("RPCNET_TAGS", "price=$5,rack=#4"),
+        ("RPCNET_TAGS", "price=$5,rack=#4,unit=$US,load=5%-9%,range=<1>"),
         ("RPCNET_PORT", "tcp://127.0.0.1:7001"),
         ("RPCNET_PORT_7001_TCP_PORT", "7001"),
     ];
