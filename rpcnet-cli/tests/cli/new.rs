@@ -176,7 +176,7 @@ fn converts_the_addresses_of_git_and_pins_a_revision() {
         (&["ssh://git@host:2222/~ann@corp/r.git"], "ssh://git@host:2222/~ann@corp/r.git"),
         (&["https://gitea/team@corp/r.git"], "https://gitea/team@corp/r.git"),
         (&["ssh://APKAEIBAERJR2EXAMPLE@git.example/r"], "ssh://APKAEIBAERJR2EXAMPLE@git.example/r"),
-        (&["myalias:org/r.git"], "ssh://myalias/org/r.git"),
+        (&["git@myalias:org/r.git"], "ssh://git@myalias/org/r.git"),
         (&["file:///srv/a@b.c/r.git"], "file:///srv/a@b.c/r.git"),
         (&[URL, "--rev", "90640fc8"], "https://git.example/rpcnet.git?rev=90640fc8"),
         (&[URL, "--tag", "v\"1\"}x"], "https://git.example/rpcnet.git?tag=v\"1\"}x"),
@@ -265,26 +265,23 @@ fn a_url_whose_path_can_end_a_login_is_accepted_with_a_note_that_does_not_quote_
 
 #[test]
 fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
-    let long_user = format!("{}@git.example:rpcnet.git", "hunter2".repeat(5));
-    let cases: [(&[&str], i32, &str); 22] = [
+    let cases: [(&[&str], i32, &str); _] = [
         (&["shop", "--git", "https://git.example/@org/r?token=hunter2"], 0, "--rev"),
-        (&["shop", "--git", "glpat-hunter2hunter2hunter@git.example:org/r.git"], 0, "ssh://git.example/"),
-        (&["shop", "--git", "ssh://glpat-hunter2hunter2hunter@git.example/r"], 0, "ssh://git.example/"),
         (&["shop", "--git", "https://ann:p@hunter2.w/rd@host/r"], 2, "credential helper"),
-        (&["shop", "--git", "file:///srv/r?token=hunter2"], 0, "only file:///srv/r,"),
+        (&["shop", "--git", "file:///srv/r?token=hunter2"], 0, "file:///srv/r"),
         (&["shop", "--git", "oauth2:hunter2"], 2, "needs a URL"),
         (&["shop", "https://hunter2@git.example/r"], 2, "--git"),
         (&["shop", "https://hunter2@git.example/r", "--git", URL], 2, "one folder"),
         (&["shop", "--git", "https://hunter2@git.example/rpcnet.git"], 0, URL),
         (&["shop", "--git", "https://ann:hunter2@git.example/rpcnet.git"], 0, URL),
-        (&["shop", "--git", "https://ann@x:hunter2#@git.example/rpcnet.git"], 0, URL),
+        (&["shop", "--git", "https://ann@x:hunter2#@git.example/rpcnet.git"], 2, "credential helper"),
+        (&["shop", "--git", "https://hunter2:1#@git.example/rpcnet.git"], 2, "credential helper"),
         (&["shop", "--git", "https://git.example/rpcnet.git?private_token=hunter2"], 0, URL),
         (&["shop", "--git", "https://git.example/rpcnet.git#hunter2"], 0, URL),
         (&["shop", "--git", "git://hunter2@git.example/rpcnet.git"], 0, "credential helper"),
         (&["shop", "--git", "ssh://git:hunter2@git.example/rpcnet.git"], 0, "ssh://git@git.example/"),
-        (&["shop", "--git", &long_user], 0, "ssh://git.example/"),
         (&["shop", "--git", "https://ann:hunter2/x@git.example/rpcnet.git"], 2, "credential helper"),
-        (&["shop", "--git", "https://git.example?token=hunter2"], 2, "invalid host"),
+        (&["shop", "--git", "https://git.example?token=hunter2"], 2, "needs a URL"),
         (&["shop", "--git", "ann.lee:hunter2@git.example/rpcnet.git"], 2, "needs a URL"),
         (&["shop", "--git", URL, "--rev", "https://hunter2@git.example/rpcnet"], 2, "--rev needs"),
         (&["shop", "--path", "https://git.example/rpcnet?token=hunter2"], 2, "use --git"),
@@ -294,10 +291,25 @@ fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
     for (arguments, status, text) in cases {
         let folder = tempfile::tempdir().unwrap();
         let output = new(folder.path(), arguments);
-        output.expect(status, &[text]);
+        output.expect(status, if status == 0 { &["can be a secret"] } else { &[] });
 
         let written = format!("{output:?} {:?}", files(folder.path()));
-        assert!(!written.contains("hunter2"), "{arguments:?}");
+        assert!(written.contains(text) && !written.contains("hunter2"), "{arguments:?}: {output:?}");
+    }
+}
+
+#[test]
+fn only_the_manifest_has_the_user_of_ssh() {
+    for address in
+        ["glpat-hunter2hunter2hunter@git.example:r", "ssh://glpat-hunter2hunter2hunter@git.example/r#1"]
+    {
+        let folder = tempfile::tempdir().unwrap();
+        let output = new(folder.path(), &["shop", "--git", address]);
+        assert!(!format!("{:?}", output.expect(0, &[])).contains("hunter2"), "{output:?}");
+
+        for dependency in dependencies(&folder.path().join("shop")) {
+            assert_eq!(dependency["source"], "git+ssh://glpat-hunter2hunter2hunter@git.example/r");
+        }
     }
 }
 
@@ -360,6 +372,7 @@ fn explains_an_invalid_name_or_source() {
         "https://",
         "ftp://a.example/b",
         "git@host:",
+        "myalias:org/r.git",
     ] {
         rejects(&["shop", "--git", address], "`git@HOST:PATH`");
     }

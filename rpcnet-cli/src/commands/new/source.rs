@@ -46,9 +46,9 @@ impl Source {
     /// Returns the keys of the dependency on one of RpcNet's packages.
     pub(super) fn dependency(&self, package: &str) -> String {
         match self {
-            Self::Git { url, revision: None } => format!("git = {}", toml_string(&url.text)),
+            Self::Git { url, revision: None } => format!("git = {}", toml_string(url.as_str())),
             Self::Git { url, revision: Some((key, name)) } => {
-                format!("git = {}, {key} = {}", toml_string(&url.text), toml_string(name))
+                format!("git = {}, {key} = {}", toml_string(url.as_str()), toml_string(name))
             }
             Self::Folder(folder) => {
                 format!("path = {}", toml_string(&folder.join(package).to_string_lossy()))
@@ -68,7 +68,7 @@ impl Source {
 
     pub(super) fn print_notes(&self) {
         if let Self::Git { url, .. } = self
-            && url.may_have_login
+            && url.may_have_login()
         {
             output::note(
                 "the path of the URL has an `@`; if a password or a token stands before it, remove it from Cargo.toml before you \
@@ -79,21 +79,19 @@ impl Source {
         if let Self::Git { url, .. } = self
             && url.is_shortened
         {
-            let part = if url.may_have_login { "the host and the path" } else { &url.text };
-            output::note(format_args!(
-                "Cargo.toml has only {part}, because the rest of the URL can be a secret; give a login to a credential helper of git, \
-                 and a commit to --rev"
-            ));
+            output::note(
+                "Cargo.toml has only the host and the path, because the rest of the URL can be a secret; give a login to a credential \
+                 helper of git, and a commit to --rev",
+            );
         }
 
         if let Self::Git { url, .. } = self
             && url.was_relative
         {
-            output::note(format_args!(
-                "Cargo.toml has {}, as hosting services expect it; on a plain SSH server, add `/~` before a path in the home folder; \
-                 for an alias of SSH, set CARGO_NET_GIT_FETCH_WITH_CLI=true",
-                url.text
-            ));
+            output::note(
+                "Cargo.toml has `ssh://HOST/PATH`, as hosting services expect it; on a plain SSH server, add `/~` before a path in the \
+                 home folder; for an alias of SSH, set CARGO_NET_GIT_FETCH_WITH_CLI=true",
+            );
         }
 
         if !matches!(self, Self::Git { url, .. } if url.works_in_container()) {
