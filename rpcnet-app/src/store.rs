@@ -95,7 +95,7 @@ fn split_limits(url: &str) -> Result<(&str, CacheLimits), StartError> {
     let mut limits = CacheLimits::default();
 
     url.set_limits(&mut limits).map_err(|problem| invalid(&problem))?;
-    url.warn_about_unknown_parameters(|_| false);
+    url.reject_unknown_parameters(&[]).map_err(|problem| invalid(&problem))?;
     Ok((url.base(), limits))
 }
 

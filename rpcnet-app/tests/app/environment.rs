@@ -24,6 +24,8 @@ async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
         ("RPCNET_SECURITY", "missing.toml", "cannot read missing.toml"),
         ("RPCNET_STORE", "mysql://db", "use `redis://HOST`"),
         ("RPCNET_STORE", "redb:", "the path is missing"),
+        ("RPCNET_STORE", "memory?window:1h", "parameter 1 of the URL is unknown"),
+        ("RPCNET_STORE", "memory?entries_max=9#window=1h", "after `#`"),
         ("RPCNET_GOSSIP_ADDRESS", "7946", "a host and a port"),
         ("RPCNET_RPC_ADDRESS", "127.0.0.1", "port"),
         ("RPCNET_HTTP_ADDRESS", "127.0.0.1:99999", "port"),
@@ -57,6 +59,7 @@ async fn an_open_address_without_security_is_an_error_that_names_both_fixes() {
 async fn errors_and_debug_output_contain_no_secret() {
     let cases = [
         ("RPCNET_STORE", "mysql://shop:hunter2@db"),
+        ("RPCNET_STORE", "memory?hunter2"),
         ("RPCNET_STORE", "redis://shop:hunter2@127.0.0.1:99999"),
         ("RPCNET_STORE", "postgres://shop:hunter2@127.0.0.1:99999/shop"),
         ("RPCNET_MONITORING_TOKEN", "hunter2 !"),
@@ -211,9 +214,6 @@ async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
         ("rpcnet_label", "shop", "unknown environment variable"),
         ("\u{feff}RPCNET_LABEL", "shop", "unknown environment variable"),
         ("RPCNET_STORE", "memory?window=30M", "months"),
-        ("RPCNET_STORE", "memory?window:1h", "parameter=\"window\""),
-        ("RPCNET_STORE", "memory?hunter2", "is ignored"),
-        ("RPCNET_STORE", "memory?entries_max=9#window=1h", "is ignored"),
         ("RPCNET_STORE", "memory:window=1h", "`memory?window=1h`"),
         ("RPCNET_STORE", "memory?window=1h&window=2h", "several values"),
         ("RPCNET_STORE", "memory?entries_max=0", "is 0"),

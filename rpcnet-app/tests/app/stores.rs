@@ -41,11 +41,13 @@ async fn the_url_sets_the_limits_of_records_in_memory_and_on_disk() {
     let folder = tempfile::tempdir().unwrap();
 
     for store in ["memory".to_owned(), format!("redb:{}", folder.path().join("records").display())] {
-        let warnings = Warnings::capture();
-        let worker =
-            app(&[("RPCNET_STORE", &format!("{store}?entries_max=1&windw=1h"))]).bind().await.unwrap();
-        assert_contains(warnings.text(), &["unknown parameter", "windw"]);
+        let misspelled = app(&[("RPCNET_STORE", &format!("{store}?entries_max=1&windw=1h"))]);
+        assert_contains(
+            misspelled.bind().await.unwrap_err(),
+            &["parameter 2 of the URL is unknown", "window"],
+        );
 
+        let worker = app(&[("RPCNET_STORE", &format!("{store}?entries_max=1"))]).bind().await.unwrap();
         let worker = RunningApp::start(worker.service(InventoryServer::new(Stock(1)))).await;
         let client = InventoryClient::connect(&worker.rpc).await.unwrap();
         client.reserve(Uuid::new_v4()).await.unwrap();

@@ -6,13 +6,14 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use super::password_file;
 use crate::error::{DatabaseError, ESCAPE_ADVICE};
 
-/// The parameters that sqlx reads, besides `options[name]`.
-const PARAMETERS: [&str; 18] = [
+/// The parameters that sqlx reads.
+const PARAMETERS: [&str; 19] = [
     "application_name",
     "dbname",
     "host",
     "hostaddr",
     "options",
+    "options[NAME]",
     "password",
     "port",
     "ssl-ca",
@@ -28,7 +29,7 @@ const PARAMETERS: [&str; 18] = [
     "user",
 ];
 
-/// Returns the connection settings for each host of a URL, and warns about each parameter that has no effect.
+/// Returns the connection settings for each host of a URL.
 pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, DatabaseError> {
     // sqlx accepts any scheme.
     let (scheme, rest) = url.base().split_once("://").ok_or(DatabaseError::Settings)?;
@@ -71,7 +72,7 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
         );
     }
 
-    url.warn_about_unknown_parameters(is_read_by_driver);
+    url.reject_unknown_parameters(&PARAMETERS).map_err(DatabaseError::Url)?;
     Ok(options)
 }
 
@@ -160,6 +161,19 @@ mod tests {
         ] {
             let error = parse(StoreUrl::new(&format!("postgres://{rest}"))).unwrap_err().to_string();
             assert!(error.contains(part) && !error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn accepts_each_parameter_of_the_driver() {
+        for name in PARAMETERS {
+            let value = match name {
+                "hostaddr" => "127.0.0.1",
+                "sslmode" | "ssl-mode" => "require",
+                _ => "1",
+            };
+            let url = format!("postgres://shop:a@db/orders?{}={value}", name.replace("NAME", "search_path"));
+            parse(StoreUrl::new(&url)).expect(name);
         }
     }
 

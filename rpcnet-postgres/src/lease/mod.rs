@@ -68,6 +68,11 @@ impl PostgresLeases {
     pub async fn connect(url: &str) -> io::Result<Self> {
         let mut url = StoreUrl::new(url);
         let namespace = url.take("namespace");
+        // The URL can be that of the store, whose settings have no effect here.
+        crate::PostgresSettings::default()
+            .apply_url(&mut url)
+            .map_err(DatabaseError::Url)
+            .map_err(io_error)?;
 
         let target = Target::from_url(url).map_err(io_error)?;
         Self::connect_with(target, namespace.as_deref()).await

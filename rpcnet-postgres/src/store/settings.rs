@@ -64,7 +64,7 @@ impl Default for PostgresSettings {
 
 impl PostgresSettings {
     /// Takes the settings that the URL has, except for the namespace.
-    pub(super) fn apply_url(&mut self, url: &mut StoreUrl<'_>) -> Result<(), String> {
+    pub(crate) fn apply_url(&mut self, url: &mut StoreUrl<'_>) -> Result<(), String> {
         url.set_duration("window", &mut self.window)?;
         url.set_number("response_bytes_max", &mut self.response_bytes_max)?;
         url.set_duration("lease", &mut self.lease)?;

@@ -64,11 +64,16 @@ async fn log_of_parameters(parameters: &str) -> TestLog {
 }
 
 #[tokio::test]
-async fn an_unknown_parameter_is_logged_without_its_value() {
-    let log = log_of_parameters("sslmode=require&pasword=hunter2").await;
+async fn an_unknown_parameter_is_an_error_with_the_known_names() {
+    let (folder, log) = (tempfile::tempdir().unwrap(), TestLog::start());
+    let url = format!("postgres://bank@localhost/bank?host={}&pasword=hunter2", folder.path().display());
 
-    log.assert_contains(&["WARN", "pasword"]);
-    assert_eq!((log.count(&["hunter2"]), log.count(&["sslmode"])), (0, 0));
+    let leases_error = PostgresLeases::connect(&url).await.unwrap_err().to_string();
+    for error in [connect_error(&url, patient_settings()).await, leases_error] {
+        assert!(["parameter 2 ", "password", "window"].iter().all(|part| error.contains(part)), "{error}");
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+    assert_eq!(log.count(&["hunter2"]), 0);
 }
 
 #[tokio::test]

@@ -223,22 +223,24 @@ async fn errors_and_logs_contain_no_password() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn namespaces_separate_applications_and_an_unknown_parameter_changes_nothing() {
-    let (log, redis) = (Log::capture(), RedisNode::start("user shop on >secret ~{rpcnet_shop}* +@all"));
+async fn namespaces_separate_applications_and_an_unknown_parameter_is_an_error() {
+    let redis = RedisNode::start("user shop on >secret ~{rpcnet_shop}* +@all");
     let payment = TestServer::start(&redis.url()).await.pay().await;
 
     let shop = TestServer::start(&format!("redis://shop:secret@{}?namespace=shop", redis.address())).await;
     assert_ne!(shop.send(payment.id, None).await.unwrap(), payment.receipt);
-    assert!(!log.contains("unknown parameter"));
 
     let store = RedisStore::connect(&redis.url(), RedisSettings::default()).await.unwrap();
     for (name, previous) in [("shop", None), ("billing", Some("shop"))] {
         assert_eq!(store.replace_cluster_name(name).await.unwrap().as_deref(), previous);
     }
 
-    // Release 0.2.1 ignores `prefix`, and has the records of such a URL under the default.
-    TestServer::start(&format!("{}?prefix=secret", redis.url())).await.assert_replays(&payment).await;
-    assert!(log.contains("unknown parameter") && log.contains("namespace") && !log.contains("secret"));
+    let url = format!("{}?prefix=secret", redis.url());
+    let error = RedisStore::connect(&url, RedisSettings::default()).await.unwrap_err().to_string();
+    assert!(
+        error.contains("is unknown") && error.contains("namespace") && !error.contains("secret"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

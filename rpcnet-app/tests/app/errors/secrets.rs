@@ -170,14 +170,14 @@ async fn no_failure_puts_a_secret_into_a_log_span_metric_page_or_report() {
 async fn an_outage_of_the_store_does_not_reveal_its_password() {
     let log = Warnings::with_level(tracing::Level::TRACE);
     let mut postgres = rpcnet_postgres::test_server::TestPostgres::spawn();
-    let url = format!("{}&password={MARKER}&pasword={MARKER}", postgres.url());
+    let url = format!("{}&password={MARKER}", postgres.url());
     let (worker, client) = start(app(&[("RPCNET_STORE", &url)])).await;
 
     postgres.crash();
     let error = VaultClient::new(client).rotate(Uuid::new_v4(), MARKER.to_owned()).await.unwrap_err();
 
     assert_no_marker(&format!("{}{}{error}", output_of(&worker).await, log.text()));
-    assert_contains(log.text(), &["pasword", "PostgreSQL"]);
+    assert_contains(log.text(), &["PostgreSQL"]);
 }
 
 #[tokio::test]
@@ -191,11 +191,11 @@ async fn a_mistake_in_the_url_of_a_store_is_named_without_the_password() {
         (format!("postgres://shop:{MARKER}/1@{host}/orders"), "`/` as %2F"),
         (
             format!("postgres://shop:{MARKER}@{host}/orders?application_name=shop?sslmode=require"),
-            r#"parameter="sslmode""#,
+            "PostgreSQL",
         ),
-        (format!("postgres://shop:{MARKER}@{host}/orders&sslmode=require"), r#"parameter="sslmode""#),
-        (format!("postgres://shop:a@{host}?{MARKER}=1@{host}/orders"), "unknown parameter"),
-        (format!("redis://:{MARKER}@{host}?pasword={MARKER}"), "pasword"),
+        (format!("postgres://shop:{MARKER}@{host}/orders&sslmode=require"), "PostgreSQL"),
+        (format!("postgres://shop:a@{host}?{MARKER}=1@{host}/orders"), "parameter 1 of the URL is unknown"),
+        (format!("redis://:{MARKER}@{host}?pasword={MARKER}"), "parameter 1 of the URL is unknown"),
     ] {
         let log = Warnings::with_level(tracing::Level::TRACE);
         let error = app(&[("RPCNET_STORE", &url)]).bind().await.unwrap_err();

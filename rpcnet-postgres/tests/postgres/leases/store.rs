@@ -143,8 +143,9 @@ async fn namespaces_separate_the_leases_of_applications_and_of_their_users() {
     postgres.sql(&PostgresLeases::namespace_schema_sql("billing").unwrap());
     assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet_billing.leases"), "0");
 
-    let shop =
-        PostgresLeases::connect(&format!("{}&user=shop&namespace=shop", postgres.url())).await.unwrap();
+    let shop = PostgresLeases::connect(&format!("{}&user=shop&namespace=shop&window=24h", postgres.url()))
+        .await
+        .unwrap();
     let billing = PostgresLeases::from_pool_in_namespace(&pool, "billing").await.unwrap();
     let _in_default = acquire(&default, "report").await.unwrap();
     let mut in_shop = acquire(&shop, "report").await.unwrap();

@@ -1,6 +1,6 @@
 //! The settings in the URL of a store. Errors and warnings contain no values, because a typing error can make the password one.
 
-use std::{str::FromStr, time::Duration};
+use std::{collections::BTreeSet, str::FromStr, time::Duration};
 
 use crate::{
     base::text::{has_months, unquote},
@@ -111,43 +111,28 @@ impl<'a> StoreUrl<'a> {
         })
     }
 
-    /// Logs each remaining parameter that the driver does not read. Call it only for a valid URL: in another one, a name can be
-    /// a part of the password.
-    pub fn warn_about_unknown_parameters(&self, is_read_by_driver: impl Fn(&str) -> bool) {
-        // Only known names are logged, because text without `=` can be a part of the password.
-        let malformed = Vec::from_iter(self.parameters.iter().filter(|parameter| !parameter.contains('=')));
-        let is_known = |name: &&str| self.known_names.contains(name) || is_read_by_driver(name);
-
-        let mut misplaced = Vec::from_iter(self.misplaced_names().filter(is_known));
-        misplaced.extend(
-            self.known_names.iter().filter(|name| malformed.iter().any(|text| text.starts_with(**name))),
-        );
-        misplaced.extend((misplaced.is_empty() && !malformed.is_empty()).then_some("unknown"));
-        for name in misplaced {
-            warn(name, "is ignored: write the parameters as `?name=value&name=value`");
+    /// Returns an error if a parameter was not taken, and is not one of `driver_names`. There, `[NAME]` stands for any index.
+    ///
+    /// The error has the position of the parameter, because its name can be the rest of a password with a `?` or a `&`.
+    pub fn reject_unknown_parameters(&self, driver_names: &[&str]) -> Result<(), String> {
+        if self.fragment.contains('=') {
+            return Err("the URL has a parameter after `#`: separate parameters with `&`".to_owned());
         }
 
-        // A `?` in the password moves its rest, and the `@` after it, into the parameters.
-        let may_be_password = [self.query, self.fragment].iter().any(|text| text.contains('@'));
-        let names = self.parameters().filter(|(_, text)| text.contains('=')).map(|(name, _)| name);
+        let is_known = |name: &str| {
+            driver_names.iter().any(|known| match known.strip_suffix("NAME]") {
+                Some(start) => name.starts_with(start),
+                None => name == *known,
+            })
+        };
+        let Some((_, unknown)) = self.parameters().find(|(name, _)| !is_known(name)) else { return Ok(()) };
 
-        for name in names.filter(|name| !is_read_by_driver(name)) {
-            let parameter = if may_be_password { "unknown" } else { &name };
-            tracing::warn!(
-                parameter,
-                settings = ?self.known_names,
-                "the URL of the store has an unknown parameter, which is ignored: correct or remove it"
-            );
-        }
-    }
-
-    /// Returns the words before a `=` that is not that of a parameter, as after a second `?`.
-    fn misplaced_names(&self) -> impl Iterator<Item = &'a str> {
-        let parts = self.query.split('&').chain([self.base, self.fragment]);
-        let pieces = parts.flat_map(|part| part.split(['?', '&', '#', ';', '/', ':']).skip(1));
-        let in_base = self.base.split([' ', ',']).skip(1);
-
-        pieces.chain(in_base).filter_map(|piece| Some(piece.split_once('=')?.0))
+        let position = self.query.split('&').take_while(|parameter| *parameter != unknown).count() + 1;
+        let names = BTreeSet::from_iter(self.known_names.iter().chain(driver_names).copied());
+        Err(format!(
+            "parameter {position} of the URL is unknown: remove it, or write `?name=value&name=value` with these names: {}",
+            Vec::from_iter(names).join(", ")
+        ))
     }
 
     fn set<T>(
@@ -255,6 +240,26 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn an_unknown_parameter_is_rejected_with_its_position_and_the_known_names() {
+        let check = |query: &str| {
+            let text = format!("x://h?window=1h&{query}");
+            let mut url = StoreUrl::new(&text);
+            url.take("window");
+            url.reject_unknown_parameters(&["user", "options[NAME]"])
+        };
+
+        for query in ["", "user=a&options[b]=c", "user=a#insecure"] {
+            assert_eq!(check(query), Ok(()), "{query}");
+        }
+        for query in ["secret=1", "secret", "window:secret", "user[secret]=1&user=a"] {
+            let error = check(query).unwrap_err();
+            assert!(error.starts_with("parameter 2 ") && !error.contains("secret"), "{error}");
+            assert!(error.ends_with("options[NAME], user, window"), "{error}");
+        }
+        assert!(check("user=a#window=2h").unwrap_err().contains("after `#`"));
     }
 
     #[test]

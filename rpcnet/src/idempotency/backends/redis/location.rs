@@ -65,13 +65,12 @@ impl Location {
         Ok(Self { seeds, sentinel })
     }
 
-    /// Returns whether a parameter has an effect in a URL of this form.
-    pub(super) fn reads_parameter(&self, name: &str) -> bool {
-        match name {
-            "protocol" => true,
-            "sentinel_user" | "sentinel_pass" => self.sentinel.is_some(),
-            "user" | "pass" | "db" => matches!(self.seeds[0].addr(), ConnectionAddr::Unix(_)),
-            _ => false,
+    /// Returns the parameters that have an effect in a URL of this form.
+    pub(super) fn parameter_names(&self) -> &'static [&'static str] {
+        match self.seeds[0].addr() {
+            ConnectionAddr::Unix(_) => &["protocol", "user", "pass", "db"],
+            _ if self.sentinel.is_some() => &["protocol", "sentinel_user", "sentinel_pass"],
+            _ => &["protocol"],
         }
     }
 

@@ -141,7 +141,7 @@ impl RedisStore {
         let mut url = StoreUrl::new(url);
         settings.apply_url(&mut url).map_err(invalid)?;
         let location = Location::parse(&url.with_base(url.base())).map_err(invalid)?;
-        url.warn_about_unknown_parameters(|name| location.reads_parameter(name));
+        url.reject_unknown_parameters(location.parameter_names()).map_err(invalid)?;
         let what = location.to_string();
 
         let inner = RedisInner::connect(location, settings)
