@@ -193,6 +193,22 @@ async fn a_truncated_list_is_an_error_only_in_the_roots_of_a_process() {
     secrets(folder, &["issue", ".", "--caller", "new"]).expect(0, &["no process can load"]);
 }
 
+#[tokio::test]
+async fn a_damaged_list_file_is_an_error_and_keeps_the_earlier_entries() {
+    let cluster = TestCluster::new();
+    let (folder, damage) = (cluster.secrets.path(), "-----BEGIN X509 CRL-----\nAQ!\n");
+    edit(cluster.security_file("worker"), |text| {
+        text.replace("servers", "revocation_lists = ['revoked.crl']\nservers")
+    });
+    secrets(folder, &["revoke", "caller", "."]).expect(0, &[]);
+
+    edit(folder.join("worker/revoked.crl"), |text| format!("{damage}{text}"));
+    secrets(folder, &["revoke", "client", "."]).expect(2, &["may lack the list", "worker/revoked.crl"]);
+
+    edit(folder.join("worker/revoked.crl"), |text| text.replace(damage, ""));
+    assert_eq!(are_revoked(folder, ["caller", "client"]).await, [true, true]);
+}
+
 #[test]
 fn prefers_a_file_without_lists_to_that_of_another_authority() {
     let other = TestCluster::new();

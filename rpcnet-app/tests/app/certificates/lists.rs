@@ -103,25 +103,55 @@ async fn a_der_list_in_the_roots_applies_and_so_does_the_text_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_list_is_reported_and_stops_neither_the_start_nor_the_next_list() {
+async fn a_damaged_file_fails_a_start_and_a_reload_and_ends_no_revocation() {
     let der = Authority::new("first", None).der_list(9);
     let pem = Authority::new("first", None).list(9);
     let damaged = [
-        der[..60].to_vec(),
-        [&der[..], b"-----BEGIN X509 CRL-----\n!\n-----END X509 CRL-----\n"].concat(),
-        pem.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        pem.replace("X509 CRL", "CRL").into_bytes(),
-        pem.split_once('\n').unwrap().1.into(),
+        (der[..60].to_vec(), "binary data"),
+        ([&der[..], b"-----BEGIN X509 CRL-----\n!\n-----END X509 CRL-----\n"].concat(), "not base64"),
+        (pem.encode_utf16().flat_map(u16::to_le_bytes).collect(), "save it as UTF-8"),
+        (pem.replace("X509 CRL", "CRL").into_bytes(), "lacks the line"),
+        (pem.split_once('\n').unwrap().1.into(), "lacks the line"),
+        (b"-----BEGIN X509 CRL-----\nAQID\n".to_vec(), "lacks the line"),
+        ([b"# list: ", &der[..]].concat(), "binary data"),
     ];
 
-    for bytes in damaged {
-        let (site, warnings) = (Site::new(), Warnings::capture());
-        site.append_to_root(&[&bytes, site.authority.list(3).as_bytes()]);
-        let server = site.serve(1).await;
+    for (bytes, cause) in damaged {
+        let site = Site::new();
+        let list = site.authority.list(3);
+        site.append_to_root(&[list.as_bytes()]);
+        let (tls, revoked) = (site.tls(1), site.tls(3));
+        let server = serve(tls.clone(), "10.0.0.1:7001").await;
+        let settings = || site.settings(&site.issue(2, &site.authority));
 
-        client(site.tls(2), &server).write(0).await.unwrap();
-        assert_revoked(site.tls(3), &server).await;
-        assert_contains(warnings.text(), &["a revocation list is unreadable", "ca.crt"]);
+        let list_file = site.folder.path().join("revoked.crl");
+        fs::write(&list_file, [&bytes, list.as_bytes()].concat()).unwrap();
+        let mut errors = vec![(settings().revocation_lists(list_file).build().unwrap_err(), "revoked.crl")];
+
+        site.append_to_root(&[&bytes, list.as_bytes()]);
+        errors.extend([(settings().build().unwrap_err(), "ca.crt"), (tls.reload().unwrap_err(), "ca.crt")]);
+
+        for (error, file) in errors {
+            assert_contains(error, &[file, cause]);
+        }
+        assert_revoked(revoked, &server).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_applies_as_editors_and_shells_save_it() {
+    let forms: [fn(String) -> String; _] = [
+        |list| format!("\u{feff}{}", list.replace('\n', "\r\n")),
+        |list| list.replace('\n', "\n    "),
+        |list| format!("\"{list}\""),
+        |list| format!("# {}\nCertificate Revocation List (CRL):\n{list}", list.replace('\n', "\n# ")),
+        |list| format!("{}{list}", Authority::new("second", None).root().trim_end()),
+    ];
+
+    for form in forms {
+        let site = Site::new();
+        site.set_lists(&[form(site.authority.list(3))]);
+        assert_revoked(site.tls(3), &site.serve(1).await).await;
     }
 }
 

@@ -11,10 +11,14 @@ use std::{
 };
 
 use rcgen::CertificateRevocationList;
+use rpcnet::transport::tls::Pem;
 use rpcnet_cluster::Security;
 use x509_parser::parse_x509_certificate;
 
 use super::{Authority, has_public_key, intact_certificates, read_pem, revoke::Revoked};
+
+const BEGIN_MARKER: &str = "-----BEGIN X509 CRL-----";
+const END_MARKER: &str = "-----END X509 CRL-----";
 
 pub(super) struct ListFiles<'a> {
     authority: &'a Authority,
@@ -22,6 +26,8 @@ pub(super) struct ListFiles<'a> {
     targets: BTreeMap<PathBuf, Remainder>,
     /// The targets that are the roots of a process, which ignores the list if their other text is invalid.
     process_roots: BTreeSet<PathBuf>,
+    /// The targets that `revocation_lists` names, to which the same applies.
+    process_lists: BTreeSet<PathBuf>,
     /// The entries of the authority's lists in all files.
     pub(super) revoked: Revoked,
     /// The notes about folders and lists that stay as they are.
@@ -44,6 +50,10 @@ impl Remainder {
         let mut lines = self.bytes.split(|byte| b"\r\n".contains(byte));
         lines.all(|line| matches!(line.trim_ascii(), [] | [b'#', ..]))
     }
+
+    fn followed_by(&self, list: &[u8]) -> Vec<u8> {
+        if self.bytes.is_empty() { list.to_vec() } else { [self.bytes.as_slice(), b"\n", list].concat() }
+    }
 }
 
 impl<'a> ListFiles<'a> {
@@ -54,9 +64,16 @@ impl<'a> ListFiles<'a> {
         let mut paths = entries.map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
         paths.sort();
 
-        let (targets, process_roots, revoked) = Default::default();
-        let mut files =
-            Self { authority, targets, process_roots, revoked, skipped: Vec::new(), invalid: Vec::new() };
+        let (targets, process_roots, process_lists, revoked) = Default::default();
+        let mut files = Self {
+            authority,
+            targets,
+            process_roots,
+            process_lists,
+            revoked,
+            skipped: Vec::new(),
+            invalid: Vec::new(),
+        };
 
         // `issue` copies this file, so it has the list in each layout.
         let own_roots = folder.join("ca.crt");
@@ -152,42 +169,57 @@ impl<'a> ListFiles<'a> {
         }
 
         let rank = |remainder: &Remainder| (!remainder.had_list, !remainder.has_only_comments());
-        self.targets.extend(candidates.into_iter().min_by_key(|(_, remainder)| rank(remainder)));
+        if let Some((path, remainder)) = candidates.into_iter().min_by_key(|(_, remainder)| rank(remainder)) {
+            self.process_lists.insert(path.clone());
+            self.targets.insert(path, remainder);
+        }
         Ok(())
     }
 
     /// Adds the entries of the authority's lists in a file to `revoked`.
     fn take_lists(&mut self, path: &Path) -> rpcnet::Result<Remainder> {
-        let text = read_pem(path)?;
-        let (bytes, root) = (text.bytes(), self.authority.root.as_slice().into());
-        let (mut remainder, mut copied, mut binary_len) = (Remainder::default(), 0, 0);
+        let file = read_pem(path)?;
+        let lists = file.lists().unwrap_or_else(|cause| vec![Err(cause)]);
+        self.skipped.extend(lists.into_iter().filter_map(Result::err).map(|cause| {
+            format!(
+                "skipped an unreadable list in {}, so the new one may lack its entries: {cause}",
+                path.display()
+            )
+        }));
 
-        for section in text.list_sections() {
-            match section.list {
-                Ok(list) if list.is_from(&root) => {
-                    self.revoked.extend(list.revoked);
-                    remainder.bytes.extend(&bytes[copied..section.range.start]);
-                    remainder.had_list = true;
-                    remainder.was_der = section.is_der && section.range.len() == bytes.len();
-                    copied = section.range.end;
-                    continue;
-                }
-                Ok(_) => {}
-                Err(cause) => self.skipped.push(format!(
-                    "skipped an unreadable list in {}, so the new one may lack its entries: {cause}",
-                    path.display()
-                )),
-            }
-            if section.is_der {
-                binary_len = remainder.bytes.len() + section.range.end - copied;
+        let (text, der_lists) = file.split_der();
+        let (mut remainder, mut other_text) = (Remainder::default(), String::new());
+
+        // Each section is read alone, so that damage in another one loses none of its entries.
+        for part in String::from_utf8_lossy(text.bytes()).split_inclusive(END_MARKER) {
+            let (before, section) = part.split_at(part.rfind(BEGIN_MARKER).unwrap_or(part.len()));
+            let is_taken = self.take_list(section.as_bytes());
+            other_text.push_str(if is_taken { before } else { part });
+            remainder.had_list |= is_taken;
+        }
+        remainder.bytes.extend(other_text.trim_end().as_bytes());
+
+        for list in der_lists {
+            if self.take_list(list) {
+                remainder.had_list = true;
+                remainder.was_der = list == file.bytes();
+            } else {
+                remainder.bytes = remainder.followed_by(list);
             }
         }
-        remainder.bytes.extend(&bytes[copied..]);
-
-        // The last byte of DER can look like white space.
-        let text_len = remainder.bytes.trim_ascii_end().len();
-        remainder.bytes.truncate(text_len.max(binary_len));
         Ok(remainder)
+    }
+
+    /// Adds the entries of one list to `revoked` if the authority has signed it, and returns whether it has.
+    fn take_list(&mut self, bytes: &[u8]) -> bool {
+        let lists = Pem::from_bytes(bytes).read().ok().and_then(|section| section.lists().ok());
+        let Some(Ok(list)) = lists.and_then(|mut lists| lists.pop()) else { return false };
+
+        let is_own = list.is_from(&self.authority.root.as_slice().into());
+        if is_own {
+            self.revoked.extend(list.revoked);
+        }
+        is_own
     }
 
     /// Returns the paths of the changed files.
@@ -195,11 +227,8 @@ impl<'a> ListFiles<'a> {
         let (pem, mut changed) = (list.pem()?, Vec::new());
 
         for (path, remainder) in &self.targets {
-            let content = match remainder {
-                Remainder { was_der: true, .. } => list.der().to_vec(),
-                Remainder { bytes, .. } if bytes.is_empty() => pem.clone().into_bytes(),
-                Remainder { bytes, .. } => [bytes.as_slice(), b"\n", pem.as_bytes()].concat(),
-            };
+            let content =
+                if remainder.was_der { list.der().to_vec() } else { remainder.followed_by(pem.as_bytes()) };
 
             match replace_file(path, &content) {
                 Ok(()) => changed.push(path.clone()),
@@ -210,6 +239,12 @@ impl<'a> ListFiles<'a> {
         let errors =
             self.process_roots.iter().filter_map(|path| read_pem(path).and_then(|text| text.roots()).err());
         self.invalid.extend(errors.map(|error| error.to_string()));
+
+        for path in &self.process_lists {
+            if let Ok(Err(cause)) = read_pem(path).map(|file| file.lists()) {
+                self.invalid.push(format!("no process can load {}: {cause}", path.display()));
+            }
+        }
         Ok(changed)
     }
 }

@@ -96,7 +96,8 @@ pub enum TlsError {
         /// The error of the system. The message includes it.
         cause: io::Error,
     },
-    /// A source of [`revocation_lists`](super::TlsBuilder::revocation_lists) has no list, or an unreadable one.
+    /// A source of [`revocation_lists`](super::TlsBuilder::revocation_lists) has no list or an unreadable one, or a list
+    /// among the roots has a damaged marker.
     #[error("cannot use the revocation lists in {origin}: {why}")]
     #[non_exhaustive]
     InvalidRevocationList {

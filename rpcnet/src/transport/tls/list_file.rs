@@ -1,137 +1,91 @@
-//! Finds the revocation lists in a file, which can mix PEM, DER and other text, as `cat` leaves them.
-
-use std::ops::Range;
+//! Reads the revocation lists of a file: PEM text, with whole lists in DER before, between or after its lines.
 
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, pem::PemObject};
 
-use super::{error::TlsError, pem::PemText, revocation_list::RevocationList, signed::Signed};
+use super::{
+    error::TlsError,
+    pem::{PemText, describe},
+    revocation_list::RevocationList,
+    signed::Signed,
+};
 use crate::base::text;
 
-const BEGIN_MARKER: &str = "-----BEGIN X509 CRL-----";
-const END_MARKER: &str = "-----END X509 CRL-----";
-
-/// The first byte of a list in DER.
-const SEQUENCE_TAG: u8 = 0x30;
-
-/// A part of a file that is a revocation list, or seems to be the remains of one. For `rpcnet-cli`.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct ListSection {
-    /// The position in the file.
-    pub range: Range<usize>,
-    /// Whether the section is complete DER.
-    pub is_der: bool,
-    /// `Err` has the reason why the list is unreadable.
-    pub list: Result<RevocationList, &'static str>,
-}
+/// The lists of a file. The outer `Err` has the reason why the file is invalid, and an inner one why a single list is unreadable.
+pub(super) type FileLists = Result<Vec<Result<RevocationList, &'static str>>, &'static str>;
 
 impl PemText {
-    /// Returns the lists of the file. If there are several damaged parts outside of them, it returns only the first.
-    pub fn list_sections(&self) -> Vec<ListSection> {
-        let bytes = self.bytes();
-        let (mut sections, mut remains, mut start) = (Vec::new(), None, 0);
+    /// Separates the text of the file from its lists in DER, which the PEM reader would skip.
+    pub fn split_der(&self) -> (Self, Vec<&[u8]>) {
+        let (mut text, mut lists) = (Vec::new(), Vec::new());
+        let mut rest = self.bytes();
 
-        while let rest @ [_, ..] = &bytes[start..] {
-            if let Some(section) = der_section(rest, start).or_else(|| pem_section(rest, start)) {
-                start = section.range.end;
-                sections.push(section);
-                continue;
+        while let Some(line) = rest.split_inclusive(|byte| b"\r\n".contains(byte)).next() {
+            if let Ok(Signed { encoded, .. }) = Signed::parse(rest) {
+                lists.push(encoded);
+                rest = &rest[encoded.len()..];
+            } else {
+                text.extend(line);
+                rest = &rest[line.len()..];
             }
-
-            if let (None, Some(cause)) = (&remains, damage(rest)) {
-                remains = Some(ListSection { range: start..start, is_der: false, list: Err(cause) });
-            }
-            start += comment_len(rest).max(1);
         }
+        (self.with_bytes(text), lists)
+    }
 
-        sections.extend(remains);
-        sections
+    /// Parses all lists.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the file has invalid PEM text, or binary data that is no whole list.
+    pub fn lists(&self) -> FileLists {
+        Ok(self.encoded_lists()?.iter().map(|list| RevocationList::parse(list)).collect())
     }
 
     /// Parses the certificates of a file that can also have lists.
     ///
     /// # Errors
     ///
-    /// Returns an error if its PEM text is invalid, or has no certificate.
+    /// Returns an error if the file is invalid, or has no certificate.
     pub fn roots(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        // DER has no line break at its end, so it would hide the marker that follows.
-        let mut bytes = self.bytes().to_vec();
-        for section in self.list_sections().into_iter().filter(|section| section.is_der) {
-            bytes[section.range].fill(b'\n');
-        }
-
-        // If that marker starts invalid text, release 0.2.4 still accepts the file.
-        self.with_bytes(bytes).certificates().or_else(|_| self.certificates())
+        let certificates = self.split_der().0.certificates()?;
+        self.encoded_lists().map_err(|why| self.invalid_list_error(why))?;
+        Ok(certificates)
     }
 
-    /// Like [`list_sections`](Self::list_sections), for a file that exists only for lists.
+    /// Like [`lists`](Self::lists), for a file that exists only for lists.
     ///
     /// A failed download leaves an empty file or an error page, so only a comment can state that there are no lists.
-    pub(super) fn required_lists(&self) -> Vec<Result<RevocationList, &'static str>> {
-        let lists = Vec::from_iter(self.list_sections().into_iter().map(|section| section.list));
+    pub(super) fn required_lists(&self) -> FileLists {
+        let lists = self.lists()?;
         let text = text::trim(text::decode(self.bytes()).unwrap_or_default());
         let is_blank_or_comment = |line| matches!(text::trim(line).as_bytes(), [] | [b'#', ..]);
 
         if lists.is_empty() && (text.is_empty() || !text.split(['\n', '\r']).all(is_blank_or_comment)) {
-            return vec![Err(
+            return Err(
                 "the file has no list in PEM or DER; if there is none yet, write a line such as `# none`",
-            )];
+            );
         }
-        lists
-    }
-}
-
-fn der_section(rest: &[u8], start: usize) -> Option<ListSection> {
-    if rest[0] != SEQUENCE_TAG {
-        return None;
+        Ok(lists)
     }
 
-    let encoded = Signed::parse(rest).ok()?.encoded;
-    Some(ListSection {
-        range: start..start + encoded.len(),
-        is_der: true,
-        list: RevocationList::parse(encoded),
-    })
-}
-
-fn pem_section(rest: &[u8], start: usize) -> Option<ListSection> {
-    let after_marker = rest.strip_prefix(BEGIN_MARKER.as_bytes())?;
-    let body_len = after_marker.iter().position(|&byte| byte == b'-').unwrap_or(after_marker.len());
-    let (body, after_body) = after_marker.split_at(body_len);
-
-    let (len, list) = if after_body.starts_with(END_MARKER.as_bytes()) {
-        (BEGIN_MARKER.len() + body_len + END_MARKER.len(), decode_pem(body))
-    } else {
-        (BEGIN_MARKER.len(), Err("the line `-----END X509 CRL-----` is missing"))
-    };
-    Some(ListSection { range: start..start + len, is_der: false, list })
-}
-
-fn decode_pem(body: &[u8]) -> Result<RevocationList, &'static str> {
-    let base64 = String::from_utf8_lossy(body)
-        .replace(|character| text::is_blank(character) || text::is_quote(character), "");
-    let clean = format!("{BEGIN_MARKER}\n{base64}\n{END_MARKER}\n");
-
-    let encoded = CertificateRevocationListDer::from_pem_slice(clean.as_bytes());
-    RevocationList::parse(&encoded.map_err(|_| "the text between its markers is not base64")?)
-}
-
-/// Returns why the bytes at the start of `rest`, which are outside of all lists, seem to belong to one.
-fn damage(rest: &[u8]) -> Option<&'static str> {
-    if is_binary(rest[0]) {
-        return Some("the file has UTF-16, or binary data that is no complete list in DER");
+    pub(super) fn invalid_list_error(&self, why: &str) -> TlsError {
+        TlsError::InvalidRevocationList { origin: self.origin.clone(), why: why.to_owned() }
     }
-    rest.starts_with(b"CRL-----").then_some("the line `-----BEGIN X509 CRL-----` is missing")
-}
 
-fn comment_len(rest: &[u8]) -> usize {
-    if rest[0] != b'#' {
-        return 0;
+    fn encoded_lists(&self) -> Result<Vec<CertificateRevocationListDer<'_>>, &'static str> {
+        let (text, der_lists) = self.split_der();
+        let text = text.clean_lines()?;
+
+        let lists: Result<Vec<_>, _> =
+            CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
+        let mut lists = lists.map_err(|error| describe(&error))?;
+
+        // The reader skips a list with a damaged marker, which would leave its certificates valid.
+        let markers = text.lines().filter(|line| line.contains("CRL--") && !line.starts_with('#'));
+        if markers.count() != 2 * lists.len() {
+            return Err("a list lacks the line `-----BEGIN X509 CRL-----` or `-----END X509 CRL-----`");
+        }
+
+        lists.extend(der_lists.into_iter().map(CertificateRevocationListDer::from));
+        Ok(lists)
     }
-    rest.iter().take_while(|&&byte| !is_binary(byte) && !b"\r\n".contains(&byte)).count()
-}
-
-/// DER has such a byte in the tag of each number and identifier, and UTF-16 in each ASCII character.
-fn is_binary(byte: u8) -> bool {
-    byte < b'\t'
 }

@@ -88,9 +88,10 @@ impl PemSources {
     /// A new process has no earlier lists to keep, so it must not start without those that it was given.
     pub(super) fn check_lists(&self) -> Result<(), TlsError> {
         for source in &self.lists {
-            if let Some(why) = source.read()?.required_lists().into_iter().find_map(Result::err) {
-                return Err(TlsError::InvalidRevocationList { origin: source.origin(), why: why.to_owned() });
-            }
+            let file = source.read()?;
+            let first_error =
+                file.required_lists().and_then(|lists| lists.into_iter().try_for_each(|list| list.map(drop)));
+            first_error.map_err(|why| file.invalid_list_error(why))?;
         }
         Ok(())
     }

@@ -67,7 +67,6 @@ use self::{
 pub use self::{
     expiry::Expiry,
     in_use::{certificates_in_use, problems_in_use},
-    list_file::ListSection,
     pem::PemText,
     problem::TlsProblem,
     revocation_list::RevocationList,

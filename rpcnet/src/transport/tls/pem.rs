@@ -141,8 +141,9 @@ impl PemText {
     /// Returns an error if the text is invalid, or has no certificate.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let what = "certificate";
-        let certificates: Result<Vec<_>, _> =
-            CertificateDer::pem_slice_iter(&self.clean_lines(what)?).collect();
+        let text = self.clean_lines().map_err(|why| self.invalid_pem_error(what, why))?;
+
+        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         match certificates {
             Ok(certificates) if certificates.is_empty() => {
                 Err(TlsError::NoPemItems { origin: self.origin.clone(), what })
@@ -159,10 +160,10 @@ impl PemText {
     /// Returns an error if the text is invalid, or has no key.
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let what = "private key";
-        let is_encrypted = || String::from_utf8_lossy(&self.bytes).contains("ENCRYPTED");
+        let text = self.clean_lines().map_err(|why| self.invalid_pem_error(what, why))?;
 
-        PrivateKeyDer::from_pem_slice(&self.clean_lines(what)?).map_err(|error| match error {
-            _ if is_encrypted() => {
+        PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
+            _ if text.contains("ENCRYPTED") => {
                 self.invalid_pem_error(what, "it has a password; remove it with `openssl pkey`")
             }
             pem::Error::NoItemsFound => TlsError::NoPemItems { origin: self.origin.clone(), what },
@@ -172,19 +173,16 @@ impl PemText {
 
     /// Returns the text with each marker at the start of a line. The parser would silently skip an item that follows a byte order
     /// mark, an indentation, or the last line of another file.
-    fn clean_lines(&self, what: &'static str) -> Result<Vec<u8>, TlsError> {
-        let bytes =
-            text::skip_byte_order_mark(&self.bytes).map_err(|error| self.invalid_pem_error(what, error))?;
-        if matches!(bytes, [0x30, 0x81..=0x83, ..]) {
-            return Err(
-                self.invalid_pem_error(what, "it is binary (DER or PKCS #12); convert it with `openssl`")
-            );
+    pub(super) fn clean_lines(&self) -> Result<String, &'static str> {
+        // No text has such a byte. DER has one in the tag of each number, and UTF-16 in each ASCII character.
+        if self.bytes.iter().any(|&byte| byte < b'\t') {
+            return Err("it has binary data; save it as UTF-8, or convert DER and PKCS #12 with `openssl`");
         }
 
         let mut cleaned = String::new();
-        for line in String::from_utf8_lossy(bytes).split(['\n', '\r']).map(text::unquote) {
+        for line in String::from_utf8_lossy(&self.bytes).split(['\n', '\r']).map(text::unquote) {
             if line.starts_with(BEGIN_MARKER) && line.contains(END_MARKER) {
-                return Err(self.invalid_pem_error(what, "its line breaks are missing, or written as `\\n`"));
+                return Err("its line breaks are missing, or written as `\\n`");
             }
 
             match line.find(BEGIN_MARKER).filter(|_| line.starts_with(END_MARKER)) {
@@ -192,7 +190,7 @@ impl PemText {
                 None => cleaned.extend([line, "\n"]),
             }
         }
-        Ok(cleaned.into_bytes())
+        Ok(cleaned)
     }
 
     pub(super) fn invalid_pem_error(&self, what: &'static str, why: impl fmt::Display) -> TlsError {
@@ -201,7 +199,7 @@ impl PemText {
 }
 
 /// The parser's own messages contain bytes of the text, which can be a private key.
-fn describe(error: &pem::Error) -> &'static str {
+pub(super) fn describe(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::IllegalSectionStart { .. } => "a line with `-----BEGIN` does not end with `-----`",
         pem::Error::MissingSectionEnd { .. } => "the line `-----END …-----` is missing",
@@ -254,11 +252,14 @@ mod tests {
     #[test]
     fn names_why_a_key_is_unreadable_without_showing_it() {
         let cases: [(Vec<u8>, _); _] = [
-            (format!("\u{feff}{KEY}").encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+            (
+                format!("\u{feff}{KEY}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                "save it as UTF-8",
+            ),
             (KEY.replace('\n', "\\n").into(), "line breaks are missing"),
             (KEY.replace('\n', " ").into(), "line breaks are missing"),
             (KEY.replace("PRIVATE", "ENCRYPTED PRIVATE").into(), "it has a password"),
-            (vec![0x30, 0x81, 0x87, 2, 1, 0], "it is binary"),
+            (vec![0x30, 0x81, 0x87, 2, 1, 0], "convert DER"),
         ];
 
         for (bytes, cause) in cases {

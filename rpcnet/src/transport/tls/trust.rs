@@ -12,6 +12,7 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use super::{
     certificate,
     error::TlsError,
+    list_file::FileLists,
     lists::{Authority, GivenList, Lists},
     pem::{PemOrigin, PemText},
     problem::TlsProblem,
@@ -28,19 +29,22 @@ pub(super) struct TrustFiles {
 
 impl TrustFiles {
     fn given_lists(&self) -> Vec<GivenList> {
-        let given =
-            |text: &PemText, list: Result<_, &str>| (text.origin.clone(), list.map_err(str::to_owned));
-        let sections = self.roots.list_sections().into_iter();
-        let mut lists = Vec::from_iter(sections.map(|section| given(&self.roots, section.list)));
+        let mut lists = with_origin(&self.roots, self.roots.lists());
 
         for file in &self.lists {
             match file {
-                Ok(text) => lists.extend(text.required_lists().into_iter().map(|list| given(text, list))),
+                Ok(text) => lists.extend(with_origin(text, text.required_lists())),
                 Err((origin, cause)) => lists.push((origin.clone(), Err(cause.clone()))),
             }
         }
         lists
     }
+}
+
+/// An invalid file counts as one unreadable list.
+fn with_origin(file: &PemText, lists: FileLists) -> Vec<GivenList> {
+    let lists = lists.unwrap_or_else(|why| vec![Err(why)]);
+    lists.into_iter().map(|list| (file.origin.clone(), list.map_err(str::to_owned))).collect()
 }
 
 #[derive(Debug)]
