@@ -40,7 +40,7 @@ async fn reads_a_body_as_an_editor_saves_it() {
     for http in [&server.http, &server.start_gateway(HttpServer::builder()).await] {
         assert_eq!(call(http, "price", &[], "\u{feff}{\"count\":3}\r\n").await.body, "9");
         assert_eq!(call(http, "price", &[], "\n").await.body, call(http, "price", &[], "").await.body);
-        call(http, "price", &[], b"\xff\xfe[\x003\0]\0").await.assert(400, "encoded as UTF-16");
+        call(http, "price", &[], b"\xff\xfe[\x003\0]\0").await.assert(400, "save it as UTF-8");
     }
 }
 

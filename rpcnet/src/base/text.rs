@@ -9,7 +9,7 @@ use std::{
 };
 
 /// The byte order mark, which some editors on Windows put at the start of a file.
-pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Returns whether a character is white space, or an invisible one that comes along with copied text.
 pub fn is_blank(character: char) -> bool {
@@ -42,34 +42,26 @@ pub fn has_months(duration: &str) -> bool {
     duration.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M")
 }
 
-/// Returns the content of a file without its byte order mark.
-///
-/// # Errors
-///
-/// Returns an error if the content is UTF-16 or UTF-32.
-pub fn skip_byte_order_mark(bytes: &[u8]) -> io::Result<&[u8]> {
-    // Without a mark, the zero bytes in the first two characters show the encoding, if these are ASCII.
-    let encoding = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "UTF-16",
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => "UTF-16",
-        _ => return Ok(bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(bytes)),
-    };
-    Err(encoding_error(&format!("the text is encoded as {encoding}")))
-}
-
 /// Returns the text of a file without its byte order mark.
 ///
 /// # Errors
 ///
 /// Returns an error if the content is not UTF-8. It never contains the content, which can be a secret.
 pub fn decode(bytes: &[u8]) -> io::Result<&str> {
-    let bytes = skip_byte_order_mark(bytes)?;
+    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(bytes);
 
-    str::from_utf8(bytes).map_err(|error| {
-        let line = bytes[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
-        encoding_error(&format!("line {line} is not valid UTF-8"))
-    })
+    // No text has a zero byte. With them, ASCII in UTF-16 would pass as UTF-8.
+    let valid_len = match str::from_utf8(bytes).map(|text| (text, text.find('\0'))) {
+        Ok((text, None)) => return Ok(text),
+        Ok((_, Some(zero))) => zero,
+        Err(error) => error.valid_up_to(),
+    };
+
+    let line = bytes[..valid_len].split(|&byte| byte == b'\n').count();
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("line {line} is not valid UTF-8; save it as UTF-8"),
+    ))
 }
 
 /// Reads a file, and [decodes](decode) it.
@@ -135,7 +127,8 @@ pub fn redact_path(path: &Path) -> PathBuf {
 
 /// Logs a warning if a value starts or ends with a blank character.
 ///
-/// It is for values that must equal those of other processes. Trimming them would separate this process from the earlier releases.
+/// It is for values that must equal those of other processes. Trimming them would separate this process from those that run with the same value
+/// in release 0.2.5.
 pub fn warn_if_padded(setting: &str, value: &str) {
     if trim(value) != value {
         tracing::warn!(
@@ -159,10 +152,6 @@ impl<T: fmt::Display> fmt::Display for Printable<T> {
             _ => f.write_char(character),
         })
     }
-}
-
-fn encoding_error(problem: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{problem}; save it as UTF-8"))
 }
 
 #[cfg(test)]
@@ -203,18 +192,21 @@ mod tests {
     }
 
     #[test]
-    fn names_other_encodings() {
+    fn rejects_other_encodings() {
         let cases: [(&[u8], _); _] = [
-            (b"\xff\xfea\0b\0", "the text is encoded as UTF-16"),
-            (b"\xfe\xff\0a\0b", "the text is encoded as UTF-16"),
-            (b"a\0b\0", "the text is encoded as UTF-16"),
-            (b"\0a\0b", "the text is encoded as UTF-16"),
-            (b"\xff\xfe\0\0a\0\0\0", "the text is encoded as UTF-32"),
-            (b"a\nz\xf6ne\n", "line 2 is not valid UTF-8"),
+            (b"\xff\xfea\0b\0", 1),
+            (b"\xfe\xff\0a\0b", 1),
+            (b"a\0b\0", 1),
+            (b"\0a\0b", 1),
+            (b"\xff\xfe\0\0a\0\0\0", 1),
+            (b"a\nz\xf6ne\n", 2),
         ];
 
-        for (bytes, problem) in cases {
-            assert_eq!(decode(bytes).unwrap_err().to_string(), format!("{problem}; save it as UTF-8"));
+        for (bytes, line) in cases {
+            assert_eq!(
+                decode(bytes).unwrap_err().to_string(),
+                format!("line {line} is not valid UTF-8; save it as UTF-8")
+            );
         }
     }
 }

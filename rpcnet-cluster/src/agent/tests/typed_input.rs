@@ -105,7 +105,7 @@ fn reads_key_files_as_editors_save_them() {
 
     let utf16: Vec<u8> = format!("\u{feff}{a}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let error = read(&utf16).unwrap_err();
-    assert!(error.contains("gossip.keys") && error.contains("UTF-16"), "{error}");
+    assert!(error.contains("gossip.keys") && error.contains("save it as UTF-8"), "{error}");
 
     let error = Keyring::from_file(format!("{}\r", path.display())).unwrap_err().to_string();
     assert!(error.contains("white space or quotes"), "{error}");

@@ -277,7 +277,7 @@ fn node_address(node: &Value, asked: &ConnectionAddr) -> Option<ConnectionAddr> 
 
 fn read_file(path: &Path) -> RedisResult<Vec<u8>> {
     // The parser would skip an item that follows a byte order mark.
-    let content = text::read_bytes(path).and_then(|bytes| text::skip_byte_order_mark(&bytes).map(Vec::from));
+    let content = text::read(path).map(String::into_bytes);
 
     content.map_err(|error| {
         (ErrorKind::InvalidClientConfig, "cannot read a file for TLS", format!("{}: {error}", path.display()))

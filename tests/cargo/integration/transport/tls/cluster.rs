@@ -169,7 +169,7 @@ fn names_the_cause_of_a_security_file_that_looks_correct() {
 
     let clean = "[tls]\ncertificate = 'a'\nkey = 'b'\nroots = 'c'\n[gossip]\nkeys = 'd'\n";
     let cases: [(Vec<u8>, _); _] = [
-        (format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect(), "encoded as UTF-16"),
+        (format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect(), "save it as UTF-8"),
         (clean.replace("key = ", "key =\u{a0}").into(), "a no-break space"),
         (clean.replace("'b'", "“b”").into(), "a typographic quote"),
         (format!("\u{feff}{}", clean.replace("'d'", "''")).into(), "`keys` is empty"),
