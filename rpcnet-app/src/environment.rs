@@ -13,7 +13,7 @@ use rpcnet::{
     Address,
     workspace::{
         LimitOverride,
-        text::{is_blank, may_be_secret, redact, unquote},
+        text::{is_blank, split_list, unquote},
     },
 };
 use rpcnet_cluster::{NodeId, QuorumRule};
@@ -25,7 +25,8 @@ const PREFIX: &str = "RPCNET_";
 
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
 
-const HOST_AND_PORT: &str = "a host and a port, such as `10.0.0.5:7946`";
+/// The longest part of a host name between two dots. A key in hexadecimal digits is longer.
+const LABEL_BYTES_MAX: usize = 63;
 
 /// With the notice of 2 s and the time to leave, the shutdown fits into the 30 s that Kubernetes waits by default.
 const DRAIN_SECONDS_DEFAULT: u32 = 20;
@@ -70,7 +71,7 @@ impl Environment {
             vars.addresses("RPCNET_GOSSIP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned());
         let (gossip_host, _) = gossip_address
             .rsplit_once(':')
-            .ok_or_else(|| invalid("RPCNET_GOSSIP_ADDRESS", &gossip_address, HOST_AND_PORT))?;
+            .ok_or_else(|| invalid("RPCNET_GOSSIP_ADDRESS", "a host and a port, such as `10.0.0.5:7946`"))?;
         let drain_seconds = vars.parse("RPCNET_DRAIN_SECONDS", "a whole number of seconds, such as `20`")?;
 
         let seeds = vars.addresses("RPCNET_SEEDS")?;
@@ -227,19 +228,24 @@ impl Variables {
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 
-    /// Rejects a secret here, because the errors of the ports and of the node quote an invalid address.
+    /// Checks the form here, because the errors of the ports and of the node quote an invalid address, which can be a secret.
     fn addresses(&mut self, name: &'static str) -> Result<Option<String>, StartError> {
-        match self.text(name)? {
-            Some(text) if may_be_secret(&text) => {
-                let is_gossip = matches!(name, "RPCNET_GOSSIP_ADDRESS" | "RPCNET_SEEDS");
-                Err(invalid(name, &text, if is_gossip { HOST_AND_PORT } else { "a host and a port" }))
+        let Some(text) = self.text(name)? else { return Ok(None) };
+
+        let is_list = !name.ends_with("_ADDRESS");
+        let items = if is_list { split_list(&text).collect() } else { vec![&*text] };
+        for (item, position) in items.into_iter().zip(1_usize..) {
+            if let Err(error) = Address::from(item).check_form() {
+                let problem =
+                    if is_list { format!("address {position}: {error}") } else { error.to_string() };
+                return Err(StartError::Variable { name, problem });
             }
-            text => Ok(text),
         }
+        Ok(Some(text))
     }
 
     fn parse<T: FromStr>(&mut self, name: &'static str, expected: &str) -> Result<Option<T>, StartError> {
-        let parse = |text: String| text.parse().map_err(|_| invalid(name, &text, expected));
+        let parse = |text: String| text.parse().map_err(|_| invalid(name, expected));
         self.text(name)?.map(parse).transpose()
     }
 
@@ -248,13 +254,13 @@ impl Variables {
         let Some(text) = self.text(name)? else { return Ok(None) };
 
         // The resolver would read `10.0.5` as an address, and send a secret to a DNS server.
-        let is_name = text.contains(char::is_alphabetic) && !text.contains(':') && !may_be_secret(&text);
+        let is_name = text.contains(char::is_alphabetic) && text.split('.').all(is_host_label);
         let addrs = is_name.then(|| (&*text, 0).to_socket_addrs().ok()).flatten().into_iter().flatten();
         let resolved = addrs.map(|addr| addr.ip()).filter(|ip| !ip.is_loopback()).min_by_key(IpAddr::is_ipv6);
 
         let expected =
             "an IP address without a port, such as `10.0.0.5`, or a name that has one besides loopback";
-        text.parse().ok().or(resolved).map(Some).ok_or_else(|| invalid(name, &text, expected))
+        text.parse().ok().or(resolved).map(Some).ok_or_else(|| invalid(name, expected))
     }
 
     fn flag(&mut self, name: &'static str) -> Result<bool, StartError> {
@@ -262,21 +268,25 @@ impl Variables {
         match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "1" => Ok(true),
             "false" | "no" | "off" | "0" => Ok(false),
-            _ => Err(invalid(name, &text, "`true` or `false`")),
+            _ => Err(invalid(name, "`true` or `false`")),
         }
     }
 
     fn tags(&mut self, name: &'static str) -> Result<Vec<(String, String)>, StartError> {
-        let parse = |item: &str| match item.split_once('=') {
+        let parse = |(item, position): (&str, _)| match item.split_once('=') {
             Some((key, value)) if !unquote(key).is_empty() && !value.contains('=') => {
                 Ok((unquote(key).to_owned(), unquote(value).to_owned()))
             }
-            _ => Err(invalid(name, item, "tags with commas between them, such as `role=shop,zone=eu-1`")),
+            _ => Err(invalid_entry(
+                name,
+                position,
+                "tags with commas between them, such as `role=shop,zone=eu-1`",
+            )),
         };
 
         let text = self.text(name)?.unwrap_or_default();
         let items = text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty());
-        let tags: Vec<_> = items.map(parse).collect::<Result<_, _>>()?;
+        let tags: Vec<_> = items.zip(1..).map(parse).collect::<Result<_, _>>()?;
 
         if BTreeMap::from_iter(tags.clone()).len() < tags.len() {
             self.doubts.push((name, "repeats a key, and only its last value counts; remove the others"));
@@ -289,10 +299,13 @@ impl Variables {
     }
 
     fn method_limits(&mut self, name: &'static str) -> Result<Vec<LimitOverride>, StartError> {
-        let parse = |entry| parse_limit(entry).map_err(|expected| invalid(name, entry, expected));
+        let parse = |(entry, position)| {
+            parse_limit(entry).map_err(|expected| invalid_entry(name, position, expected))
+        };
 
         let text = self.text(name)?.unwrap_or_default();
-        text.split([',', ';', '\n']).map(unquote).filter(|entry| !entry.is_empty()).map(parse).collect()
+        let entries = text.split([',', ';', '\n']).map(unquote).filter(|entry| !entry.is_empty());
+        entries.zip(1..).map(parse).collect()
     }
 }
 
@@ -318,6 +331,11 @@ fn parse_limit(entry: &str) -> Result<LimitOverride, &'static str> {
     }
 }
 
+fn is_host_label(text: &str) -> bool {
+    text.len() <= LABEL_BYTES_MAX
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
 fn is_method_pattern(text: &str) -> bool {
     let name = text.strip_suffix("/*").unwrap_or(text);
     text == "*" || !(name.is_empty() || name.contains('*') || name.contains(is_blank))
@@ -335,9 +353,11 @@ fn parse_addresses(name: &'static str, text: Option<&str>) -> Result<Vec<Address
     Err(StartError::Variable { name, problem })
 }
 
-fn invalid(name: &'static str, value: &str, expected: &str) -> StartError {
-    StartError::Variable {
-        name,
-        problem: format!("got `{}`; set it to {expected}", redact(value).escape_debug()),
-    }
+/// No error quotes a value, because it can be the secret of another variable.
+fn invalid(name: &'static str, expected: &str) -> StartError {
+    StartError::Variable { name, problem: format!("set it to {expected}") }
+}
+
+fn invalid_entry(name: &'static str, position: usize, expected: &str) -> StartError {
+    StartError::Variable { name, problem: format!("entry {position}: write {expected}") }
 }

@@ -62,7 +62,7 @@ pub(crate) fn seeds(arguments: &ArgMatches) -> rpcnet::Result<Vec<Address>> {
         Some(rpcnet::workspace::text::unquote(&variable)).filter(|text| !text.is_empty() && !has_flag);
 
     let text = value(arguments, "ADDRESS").or(rpc_seeds).or_else(|| value(arguments, "seeds"));
-    Ok(Address::parse_list(text.unwrap_or_default())?)
+    Ok(Address::parse_list(text.unwrap_or_default()).map_err(|error| format!("invalid seeds: {error}"))?)
 }
 
 /// Calls a method that returns a report.

@@ -34,7 +34,8 @@ pub(crate) fn value<'a>(arguments: &'a ArgMatches, name: &str) -> Option<&'a str
 }
 
 pub(crate) fn read_file(path: &str) -> Result<String, String> {
-    text::read(path).map_err(|error| format!("cannot read {}: {error}", text::redact(path)))
+    let shown = || text::shown_path(path.as_ref(), "the argument");
+    text::read(path).map_err(|error| format!("cannot read {}: {error}", shown().display()))
 }
 
 /// Opens channels with the credentials of the command.

@@ -327,7 +327,7 @@ async fn the_error_names_the_cause_of_a_wrong_seed() {
 
     for (seeds, parts) in [
         ("", ["invalid RPCNET_RPC_SEEDS", "RPC address"]),
-        ("shop", ["invalid RPCNET_SEEDS", "`shop`"]),
+        ("shop:0", ["invalid RPCNET_SEEDS", "address 1: port 0"]),
         ("10.0.0.1:7946", ["10.0.0.1:7946", "gossip port"]),
         ("10.0.0.1:80,10.0.0.1:80", ["10.0.0.1:80", "RPC address of a running worker"]),
         ("10.0.0.9:7001,10.0.0.1:80", ["10.0.0.9:7001", "10.0.0.1:80"]),

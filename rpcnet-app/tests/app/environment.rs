@@ -26,18 +26,18 @@ async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
         ("RPCNET_STORE", "redb:", "the path is missing"),
         ("RPCNET_STORE", "memory?window:1h", "parameter 1 of the URL is unknown"),
         ("RPCNET_STORE", "memory?entries_max=9#window=1h", "after `#`"),
-        ("RPCNET_GOSSIP_ADDRESS", "7946", "a host and a port"),
+        ("RPCNET_GOSSIP_ADDRESS", "7946", "it has no host; use `host:port`"),
         ("RPCNET_RPC_ADDRESS", "127.0.0.1", "port"),
         ("RPCNET_HTTP_ADDRESS", "127.0.0.1:99999", "port"),
         ("RPCNET_HTTP_ADDRESS", "9090", "`127.0.0.1:9090`"),
         ("RPCNET_SECURITY", ".", "`security.toml`"),
         ("RPCNET_REACHABLE_AT", "127.0.0.1:7946", "without a port"),
         ("RPCNET_LABEL", &"x".repeat(65), "65 bytes"),
-        ("RPCNET_TAGS", "role:shop", "got `role:shop`"),
+        ("RPCNET_TAGS", "zone=eu-1,role:shop", "entry 2: write tags"),
         ("RPCNET_TAGS", "role=shop zone=eu-1", "commas between them"),
         ("RPCNET_MONITORING_TOKEN", "two words", "token"),
         ("RPCNET_CLUSTER_SIZE", "0", "the most nodes that run at once"),
-        ("RPCNET_CLUSTER_SIZE", "three", "got `three`"),
+        ("RPCNET_CLUSTER_SIZE", "three", "such as `3`"),
         ("RPCNET_DRAIN_SECONDS", "20s", "a whole number"),
         ("RPCNET_DRAIN_SECONDS", "18446744073709551615", "a whole number"),
         ("RPCNET_ALLOW_PLAINTEXT", "maybe", "`true` or `false`"),
@@ -73,12 +73,28 @@ async fn errors_and_debug_output_contain_no_secret() {
 
 #[tokio::test]
 async fn a_secret_in_the_wrong_variable_is_not_in_the_error() {
-    let names =
-        ["SECURITY", "SEEDS", "GOSSIP_ADDRESS", "RPC_ADDRESS", "HTTP_ADDRESS", "REACHABLE_AT", "TAGS"];
+    let names = [
+        "SECURITY",
+        "SEEDS",
+        "RPC_SEEDS",
+        "WORKERS",
+        "GOSSIP_ADDRESS",
+        "RPC_ADDRESS",
+        "HTTP_ADDRESS",
+        "REACHABLE_AT",
+        "TAGS",
+        "METHOD_LIMITS",
+        "CLUSTER_SIZE",
+        "DRAIN_SECONDS",
+        "ALLOW_PLAINTEXT",
+        "STORE",
+    ];
     let key = "5a1e".repeat(16);
 
     for name in names.map(|name| format!("RPCNET_{name}")) {
-        for (value, secret) in [(&*key, "5a1e"), ("postgres://shop:hunter2@db:5432", "hunter2")] {
+        for (value, secret) in
+            [(&*key, "5a1e"), ("postgres://shop:hunter2@db:5432", "hunter2"), ("hunter2!", "hunter2")]
+        {
             let error = start_error(&name, value).await;
             assert!(error.contains(&name) && !error.contains(secret), "{error}");
         }

@@ -251,7 +251,7 @@ async fn a_process_without_a_server_starts_with_a_warning() {
 }
 
 #[test]
-fn an_invalid_entry_is_an_error_that_quotes_it() {
+fn an_invalid_entry_is_an_error_with_its_position() {
     let cases = [
         (["off", "Reports/daily", "Reports/daily:3", "a=1 b=2", "a==1"], "commas between them"),
         (["=3", "a+=3", "a b=3", "Reports*=3", "*/daily=3"], "before the `=`"),
@@ -261,7 +261,7 @@ fn an_invalid_entry_is_an_error_that_quotes_it() {
     for (entries, fix) in cases {
         for entry in entries {
             let error = App::from_vars([(VARIABLE, format!("*=9,{entry},Search/*=off"))]).unwrap_err();
-            assert_contains(error, &[VARIABLE, &format!("got `{entry}`"), fix]);
+            assert_contains(error, &[VARIABLE, "entry 2:", fix]);
         }
     }
 }

@@ -95,7 +95,7 @@ async fn the_http_port_runs_keyed_calls_and_reports_no_lost_quorum() {
 fn rejects_an_invalid_list_and_a_list_with_seeds() {
     let error = |vars: &[(&str, &str)]| App::from_vars(vars.iter().copied()).unwrap_err();
 
-    assert_contains(error(&[("RPCNET_WORKERS", "shop")]), &["RPCNET_WORKERS", "`shop`"]);
+    assert_contains(error(&[("RPCNET_WORKERS", "shop")]), &["RPCNET_WORKERS", "address 1: it has no port"]);
     assert_contains(error(&[("RPCNET_WORKERS", ",")]), &["RPCNET_WORKERS", "no address"]);
     let both = [("RPCNET_WORKERS", "shop:7001"), ("RPCNET_SEEDS", "shop:7946")];
     assert_contains(error(&both), &["RPCNET_WORKERS", "seeds"]);

@@ -53,7 +53,8 @@ fn changes_nothing_for_a_wrong_file_and_keeps_the_text_of_a_second_authority() {
     run(&["revoke", "other/caller"]).expect(2, &["has not issued"]);
     run(&["revoke", "secrets/ca.crt"]).expect(2, &["the authority itself"]);
     run(&["revoke", "secrets/caller/tls.key"]).expect(2, &["has no certificate"]);
-    run(&["revoke", "missing"]).expect(2, &["missing"]);
+    run(&["revoke", "missing.crt"]).expect(2, &["missing.crt"]);
+    run(&["revoke", "secrets/missing"]).expect(2, &["secrets/<hidden", "needs a path"]);
     assert!(!read("secrets/ca.crt").contains("X509 CRL"));
 
     run(&["revoke", "other/caller", "other"]).expect(0, &[]);

@@ -140,6 +140,10 @@ fn no_error_contains_a_secret_that_is_in_the_wrong_place() {
         ("base64.toml", toml.replace("gossip.keys", base64)),
         ("unquoted.toml", toml.replace("\"gossip.keys\"", key)),
         ("section.toml", format!("gossip = '{key}'")),
+        ("name.toml", format!("{toml}{key} = 1")),
+        ("twice.toml", format!("{toml}{key} = 1\n{key} = 1")),
+        ("version.toml", format!("version = 'hunter2'\n{toml}")),
+        ("short.toml", toml.replace("tls.key", "hunter2")),
         ("pem.toml", toml.replace("\"tls.key\"", &format!("\"\"\"{pem}\"\"\""))),
         ("line.toml", toml.replace("tls.key", "line.key")),
         ("line.key", format!("-----BEGIN PRIVATE KEY----- {pem_line}\n-----END PRIVATE KEY-----\n")),
@@ -149,7 +153,7 @@ fn no_error_contains_a_secret_that_is_in_the_wrong_place() {
     let mut mistakes = Vec::from_iter(files.iter().map(|(name, _)| ["--security", *name]));
     mistakes.extend(["gossip.keys", "monitoring.token", "tls.key", key].map(|file| ["--security", file]));
     mistakes.extend([["--token-file", token], ["--token-file", "hunter2"], ["--ca", base64]]);
-    mistakes.extend([["--seeds", key], ["--seeds", "redis://shop:hunter2@db:6379"]]);
+    mistakes.extend([["--seeds", key], ["--seeds", "hunter2"], ["--seeds", "redis://shop:hunter2@db:6379"]]);
 
     let bytes = format!("{:?}", &pem_line.as_bytes()[..8]);
     let parts =

@@ -67,7 +67,7 @@ impl Keyring {
     ///
     /// Returns [`KeyError::InvalidFile`] if the file cannot be read or does not contain one to eight valid keys.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, KeyError> {
-        let failed = |cause| KeyError::InvalidFile { path: text::redact_path(path.as_ref()), cause };
+        let failed = |cause| KeyError::InvalidFile { path: text::shown_path(path.as_ref(), "`keys`"), cause };
         let bytes = Zeroizing::new(text::read_bytes(path.as_ref()).map_err(failed)?);
         let text = text::decode(&bytes).map_err(failed)?;
         text.parse().map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidData, error)))

@@ -124,7 +124,8 @@ struct SecurityFile {
 
 impl SecurityFile {
     fn read(path: &Path) -> Result<Self, SecurityError> {
-        let read = |cause| SecurityError::Read { path: text::redact_path(path), cause };
+        let read =
+            |cause| SecurityError::Read { path: text::shown_path(path, "the security setting"), cause };
         if path.is_dir() {
             let problem = "it is a folder; use the path of the file `security.toml` in it";
             return Err(read(io::Error::new(io::ErrorKind::IsADirectory, problem)));
@@ -185,12 +186,23 @@ fn describe_syntax_error(text: &str, error: &toml::de::Error) -> String {
         "the line has a no-break space, an invisible character or a typographic quote; type it again"
     } else if !text.contains('[') && !text.contains("tls") {
         "the file has no section `[tls]`; use the path of `security.toml`, and not that of a key, token or certificate"
-    } else if text::may_be_secret(error.message()) {
-        "the line seems to contain a secret; the settings take the paths of files"
     } else {
-        error.message()
+        &without_input(error.message())
     };
     format!("line {line_number}: {cause}")
+}
+
+/// Removes the name or the value that a message of serde quotes, because it can be a secret. The parser's own messages quote nothing.
+fn without_input(message: &str) -> String {
+    let quoting = ["unknown field", "invalid type", "invalid value"];
+    let Some(problem) = quoting.into_iter().find(|problem| message.starts_with(problem)) else {
+        return message.to_owned();
+    };
+
+    match message.rsplit_once(", expected ") {
+        Some((_, expected)) => format!("{problem}, expected {expected}"),
+        None => problem.to_owned(),
+    }
 }
 
 #[derive(Deserialize)]

@@ -81,7 +81,7 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path).map_err(|error| match path.to_str() {
         Some(text)
-            if error.kind() == io::ErrorKind::NotFound && unquote(text) != text && !may_be_secret(text) =>
+            if error.kind() == io::ErrorKind::NotFound && unquote(text) != text && is_file_name(path) =>
         {
             io::Error::new(error.kind(), format!("{error}; remove the white space or quotes around {text:?}"))
         }
@@ -89,40 +89,30 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     })
 }
 
-/// Returns whether a text seems to contain a key, a token, PEM text or a URL with a password.
+/// Returns the path of a file that cannot be read, for an error.
 ///
-/// Only the end of each word counts, so that a path with a hash in a folder's name stays visible.
-pub fn may_be_secret(text: &str) -> bool {
-    /// The length of 128 bits in hexadecimal digits, and of 256 bits in base64.
-    const HEX_LEN: usize = 32;
-    const BASE64_LEN: usize = 43;
-    /// A key in base64 has 17 on average, and fewer than 7 once in 6000 keys. A path has fewer.
-    const CAPITALS_MIN: usize = 7;
+/// A setting can have a secret in the place of the path of its file. The result is therefore the path only if it exists, or has the form
+/// `FOLDER/NAME.EXT`, which no key and no URL with a password has. Otherwise it is the part that exists, and a placeholder that names
+/// `setting`.
+pub fn shown_path(path: &Path, setting: &str) -> PathBuf {
+    if path.exists() || is_file_name(path) {
+        return path.to_owned();
+    }
 
-    let ends_with_key = |word: &str| {
-        let from_end = || word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric()).bytes().rev();
-        let base64 = from_end().take_while(|byte| byte.is_ascii_alphanumeric() || b"+/-_".contains(byte));
-        let base64 = Vec::from_iter(base64.take(BASE64_LEN));
-
-        from_end().take_while(u8::is_ascii_alphanumeric).count() >= HEX_LEN
-            || base64.len() == BASE64_LEN
-                && base64.into_iter().filter(u8::is_ascii_uppercase).count() >= CAPITALS_MIN
-    };
-    let has_password = |word: &str| {
-        word.split_once("://").is_some_and(|(_, rest)| rest.contains('@') || rest.contains("password="))
-    };
-
-    text.contains("-----BEGIN") || split_list(text).any(|word| ends_with_key(word) || has_password(word))
+    let folder = path.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new(""));
+    folder.join(format!("<hidden: {setting} needs a path, and not the content of a file>"))
 }
 
-/// Returns a value for an error message, or a placeholder if it [may be a secret](may_be_secret) in the wrong setting.
-pub fn redact(value: &str) -> &str {
-    if may_be_secret(value) { "<hidden: the value looks like a secret>" } else { value }
-}
+fn is_file_name(path: &Path) -> bool {
+    /// That of `monitoring.token`. The last part of a JSON Web Token is longer.
+    const EXTENSION_BYTES_MAX: usize = 5;
 
-/// Returns the path of a file that cannot be read, for an error. It can be the secret itself instead of the name of its file.
-pub fn redact_path(path: &Path) -> PathBuf {
-    path.to_str().filter(|_| !path.exists()).map_or_else(|| path.to_owned(), |text| redact(text).into())
+    let text = path.to_string_lossy();
+    let Some((stem, extension)) = unquote(&text).rsplit_once('.') else { return false };
+
+    stem.chars().all(|character| character.is_alphanumeric() || "/\\:._-~ $(){}".contains(character))
+        && (1..=EXTENSION_BYTES_MAX).contains(&extension.len())
+        && extension.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// Logs a warning if a value starts or ends with a blank character.
@@ -172,23 +162,25 @@ mod tests {
     }
 
     #[test]
-    fn hides_secrets_but_not_paths_and_addresses() {
+    fn shows_only_a_path_that_exists_or_names_a_file() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
         let hex = "5a1e".repeat(16);
-        let secrets = [
-            format!("/etc/shop/{hex}\n"),
-            format!("{hex} # since May"),
-            "q/Zk3vT+8LmWx0/Rb5NcYe7HsUa2/Gd9JfPo4Vi1KwE=".to_owned(),
-            "redis://:hunter2@db".to_owned(),
-        ];
-        let others = [
-            format!("/nix/store/{hex}/tls.key"),
-            format!("{hex}.internal:7946"),
-            "/Users/Ann/Projects/Shop/deploy/secrets/worker/security".to_owned(),
-            "http://orders:7000".to_owned(),
-        ];
 
-        assert_eq!(secrets.each_ref().map(|text| may_be_secret(text)), [true; 4]);
-        assert_eq!(others.each_ref().map(|text| may_be_secret(text)), [false; 4]);
+        for name in ["src", "missing.toml", "a b/gossip.keys\r", &format!("{hex}/tls.key")] {
+            assert_eq!(shown_path(&folder.join(name), "`key`"), folder.join(name));
+        }
+        for secret in [
+            "hunter2",
+            &format!("{hex}\n"),
+            &format!("{hex} # since v1.2"),
+            "q/Zk3vT+8LmWx0/Rb5NcYe7HsUa2/Gd9JfPo4Vi1KwE=",
+            "eyJhbGciOiJIUzI1NiJ9.e30.ZRrHA1JJJW8opsbCGfG_HACGpVUMN_a9IV7pAx_Zmeo",
+            "redis://:hunter2@db.local",
+            "postgres://db/shop?password=hunter.2",
+        ] {
+            let hidden = folder.join("<hidden: `key` needs a path, and not the content of a file>");
+            assert_eq!(shown_path(&folder.join(secret), "`key`"), hidden);
+        }
     }
 
     #[test]

@@ -2,11 +2,13 @@
 
 use std::{
     fmt, io,
-    net::{Ipv6Addr, SocketAddr, SocketAddrV4},
+    net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV4},
     path::{Path, PathBuf},
 };
 
-use crate::base::text::{is_blank, may_be_secret, redact, split_list, unquote};
+use crate::base::text::{is_blank, split_list, unquote};
+
+const EXAMPLE: &str = "orders.internal:7000";
 
 /// The address of a server: `host:port`, where the host is a name or an IP address, or `unix:` and the path of a Unix
 /// domain socket.
@@ -53,20 +55,18 @@ impl Address {
     ///
     /// # Errors
     ///
-    /// Returns an error with the first address that is not [connectable](Self::check_connectable), and its correct form.
+    /// Returns an error with the position of the first address that is not [connectable](Self::check_connectable), and its correct
+    /// form. It does not quote the address, which can be a secret in the wrong variable.
     pub fn parse_list(text: &str) -> io::Result<Vec<Self>> {
-        let parse = |item| {
+        let parse = |(item, position)| {
             let address = Self::from(item);
             match address.check_connectable() {
                 Ok(()) => Ok(address),
-                Err(error) => Err(invalid_address_error(format!(
-                    "invalid address `{}`: {error}",
-                    redact(&address.to_string())
-                ))),
+                Err(error) => Err(invalid_address_error(format!("address {position}: {error}"))),
             }
         };
 
-        split_list(text).map(parse).collect()
+        split_list(text).zip(1_usize..).map(parse).collect()
     }
 
     /// Returns the IP address and port, or `None` for a host name and for a Unix domain socket.
@@ -137,12 +137,15 @@ impl Address {
         }
     }
 
-    /// Checks whether the address has the form `host:port`, or is a Unix domain socket.
-    pub(crate) fn check_form(&self) -> io::Result<()> {
+    /// Checks whether the address has the form `host:port`, or is a Unix domain socket. For `rpcnet-app`.
+    ///
+    /// The text can be a secret, so the example in the error takes only an IP address or a whole `host:port` from it.
+    #[doc(hidden)]
+    pub fn check_form(&self) -> io::Result<()> {
         let Some((problem, example)) = self.host_and_port().and_then(find_problem) else { return Ok(()) };
-        let is_secret = self.host_and_port().is_some_and(may_be_secret);
+        let has_login = self.host_and_port().is_some_and(|text| text.contains('@'));
         let is_invalid = Self::from(&example).host_and_port().and_then(find_problem).is_some();
-        let example = if is_secret || is_invalid { "orders.internal:7000" } else { &example };
+        let example = if has_login || is_invalid { EXAMPLE } else { &example };
         Err(invalid_address_error(format!("{problem}; use `host:port`, such as `{example}`")))
     }
 
@@ -172,7 +175,14 @@ fn is_single_host(addr: SocketAddr) -> bool {
 
 /// Returns the reason why `text` is not a host name with a port, and a similar address in the correct form.
 fn find_problem(text: &str) -> Option<(&'static str, String)> {
-    let with_port = |host: &str| format!("{host}:7000");
+    let with_port = |host: &str| {
+        let ip = strip_brackets(host);
+        if ip.parse::<IpAddr>().is_ok() || is_ipv6_with_zone(ip) {
+            format!("{host}:7000")
+        } else {
+            EXAMPLE.to_owned()
+        }
+    };
     if let Some(problem) = find_stray_character(text) {
         return Some(problem);
     }
@@ -201,7 +211,7 @@ fn find_problem(text: &str) -> Option<(&'static str, String)> {
     let is_ipv6 =
         is_ipv6_with_zone(unbracketed) || host != unbracketed && unbracketed.parse::<Ipv6Addr>().is_ok();
     if !is_ipv6 && host.contains(['/', '@', '[', ']', ':', '=', '$', '{', '"', '\'']) {
-        return Some(("its host name is invalid", with_port("orders.internal")));
+        return Some(("its host name is invalid", EXAMPLE.to_owned()));
     }
     port.parse::<u16>().is_err().then(|| ("its port is not a number up to 65535", with_port(host)))
 }
@@ -225,7 +235,7 @@ fn find_stray_character(text: &str) -> Option<(&'static str, String)> {
 
     let joined = text.replace(is_stray, "");
     let first_valid = text.split(is_stray).find(is_valid);
-    let example = Some(&*joined).filter(is_valid).or(first_valid).unwrap_or("orders.internal:7000");
+    let example = Some(&*joined).filter(is_valid).or(first_valid).unwrap_or(EXAMPLE);
     Some((problem, example.to_owned()))
 }
 
@@ -410,6 +420,16 @@ mod tests {
     }
 
     #[test]
+    fn the_error_for_a_list_contains_no_secret() {
+        for text in
+            ["hunter2", "ann:hunter2", "hunter2:x", "https://hunter2", "redis://hunter2:1/x@db", "[hunter2]"]
+        {
+            let error = Address::parse_list(text).unwrap_err().to_string();
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
     fn ignores_white_space_and_quotes_around_an_address() {
         for clean in ["127.0.0.1:80", "orders:80", "unix:/run/my orders.sock"] {
             for typed in [format!("{clean}\r\n"), format!("\u{feff} {clean}\u{a0}"), format!("\"{clean}\"")] {
@@ -436,7 +456,7 @@ mod tests {
         }
 
         let error = Address::parse_list("a:1, b").unwrap_err().to_string();
-        assert_eq!(error, "invalid address `b`: it has no port; use `host:port`, such as `b:7000`");
+        assert_eq!(error, "address 2: it has no port; use `host:port`, such as `orders.internal:7000`");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use rpcnet::workspace::text::{is_blank, redact, unquote};
+use rpcnet::workspace::text::{is_blank, unquote};
 
 use super::{git_url::GitUrl, project::Project};
 use crate::{connection::value, output};
@@ -37,8 +37,7 @@ impl Source {
                 .map_err(|error| format!("cannot read the current folder: {error}")),
             Some(_) if text.contains("://") => Err("--path needs a folder; for a URL, use --git".into()),
             Some(package) => Err(format!(
-                "`{}` has no {package}/Cargo.toml; set --path to the top folder of RpcNet's repository",
-                redact(text)
+                "the folder of --path has no {package}/Cargo.toml; set it to the top folder of RpcNet's repository"
             )),
         }
     }

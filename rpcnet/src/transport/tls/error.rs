@@ -3,12 +3,12 @@
 use std::{
     fmt::Display,
     io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::{Duration, SystemTime},
 };
 
 use super::{super::Address, pem::PemOrigin};
-use crate::base::{Sentence, text::redact_path};
+use crate::base::Sentence;
 
 /// The reason why certificates could not be loaded or created.
 ///
@@ -19,7 +19,7 @@ pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {}: {cause}", path.display())]
     Read {
-        /// The path of the file.
+        /// The path of the file. If it has no extension and does not exist, it can be a secret, and ends with a placeholder.
         path: PathBuf,
         /// The error of the system. The message includes it.
         cause: io::Error,
@@ -114,12 +114,6 @@ pub enum TlsError {
 /// How to create a certificate that TLS accepts. `openssl x509 -req` creates version 1 if it adds no extensions.
 const VERSION_3_HINT: &str = "create version 3; with `openssl x509 -req`, add `-extfile names.txt`, a file with a line such as \
                               `subjectAltName=DNS:orders.internal`";
-
-impl TlsError {
-    pub(super) fn read_error(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        |cause| Self::Read { path: redact_path(path), cause }
-    }
-}
 
 fn describe_validity(since: SystemTime, until: SystemTime) -> String {
     let now = SystemTime::now();

@@ -88,7 +88,7 @@ impl PemSources {
     /// A new process has no earlier lists to keep, so it must not start without those that it was given.
     pub(super) fn check_lists(&self) -> Result<(), TlsError> {
         for source in &self.lists {
-            let file = source.read()?;
+            let file = source.read_setting("`revocation_lists`")?;
             let first_error =
                 file.required_lists().and_then(|lists| lists.into_iter().try_for_each(|list| list.map(drop)));
             first_error.map_err(|why| file.invalid_list_error(why))?;
@@ -98,16 +98,18 @@ impl PemSources {
 
     /// Reads the lists that go with `roots`.
     pub(super) fn read_trust(&self, roots: PemText) -> TrustFiles {
-        let read = |source: &Pem| source.read().map_err(|error| (source.origin(), error.to_string()));
+        let read = |source: &Pem| {
+            source.read_setting("`revocation_lists`").map_err(|error| (source.origin(), error.to_string()))
+        };
         TrustFiles { roots, lists: self.lists.iter().map(read).collect() }
     }
 
     pub(super) fn read(&self) -> Result<PemContents, TlsError> {
         let certificate_and_key = match &self.certificate_and_key {
-            Some((chain, key)) => Some((chain.read()?, key.read()?)),
+            Some((chain, key)) => Some((chain.read_setting("`certificate`")?, key.read_setting("`key`")?)),
             None => None,
         };
-        let roots = self.roots.as_ref().map(Pem::read).transpose()?;
+        let roots = self.roots.as_ref().map(|roots| roots.read_setting("`roots`")).transpose()?;
         Ok(PemContents { certificate_and_key, trust: roots.map(|roots| self.read_trust(roots)) })
     }
 }

@@ -61,8 +61,16 @@ impl Pem {
     /// Returns the current content with its parsers. For `rpcnet-cli`, which must read files as a process does.
     #[doc(hidden)]
     pub fn read(&self) -> Result<PemText, TlsError> {
+        self.read_setting("the argument")
+    }
+
+    /// Like [`read`](Self::read), with the name of the setting for an error that cannot show the path.
+    pub(super) fn read_setting(&self, setting: &str) -> Result<PemText, TlsError> {
         let bytes = match &self.0 {
-            PemSource::File(path) => text::read_bytes(path).map_err(TlsError::read_error(path))?.into(),
+            PemSource::File(path) => {
+                let failed = |cause| TlsError::Read { path: text::shown_path(path, setting), cause };
+                text::read_bytes(path).map_err(failed)?.into()
+            }
             PemSource::Bytes(bytes) => Arc::clone(bytes),
         };
         Ok(PemText { origin: self.origin(), bytes })

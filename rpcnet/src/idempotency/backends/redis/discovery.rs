@@ -235,11 +235,12 @@ impl Discovery {
             };
         }
 
-        let root_cert = tls_roots.as_deref().map(read_file).transpose()?;
+        let root_cert = tls_roots.as_deref().map(|roots| read_file(roots, "`tls_roots`")).transpose()?;
         let client_tls = match tls_certificate_and_key {
-            Some((certificate, key)) => {
-                Some(ClientTlsConfig { client_cert: read_file(certificate)?, client_key: read_file(key)? })
-            }
+            Some((certificate, key)) => Some(ClientTlsConfig {
+                client_cert: read_file(certificate, "`tls_certificate`")?,
+                client_key: read_file(key, "`tls_key`")?,
+            }),
             None => None,
         };
         Ok(Some(TlsCertificates { client_tls, root_cert }))
@@ -275,11 +276,12 @@ fn node_address(node: &Value, asked: &ConnectionAddr) -> Option<ConnectionAddr> 
     Some(address)
 }
 
-fn read_file(path: &Path) -> RedisResult<Vec<u8>> {
+fn read_file(path: &Path, setting: &str) -> RedisResult<Vec<u8>> {
     // The parser would skip an item that follows a byte order mark.
     let content = text::read(path).map(String::into_bytes);
 
     content.map_err(|error| {
+        let path = text::shown_path(path, setting);
         (ErrorKind::InvalidClientConfig, "cannot read a file for TLS", format!("{}: {error}", path.display()))
             .into()
     })

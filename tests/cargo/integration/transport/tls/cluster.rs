@@ -147,12 +147,14 @@ fn reports_the_location_of_an_error_in_the_security_file() {
     assert_load_error(&format!("{tls}[gossip]\n"), &["security.toml", "missing field `keys`"]);
     assert_load_error(
         &format!("{tls}root = 'x'\n[gossip]\nkeys = 'gossip.keys'\n"),
-        &["line 5", "unknown field `root`"],
+        &["line 5", "unknown field, expected one of", "`roots`"],
     );
     assert_load_error(
         &format!("{tls}servers = ['*x']\n[gossip]\nkeys = 'gossip.keys'\n"),
         &["`*x` is not a valid identity pattern"],
     );
+    assert_load_error(&tls.replace("tls.key", "hunter2"), &["<hidden: `key` needs a path"]);
+    assert_load_error(&format!("{tls}servers = 'hunter2'"), &["line 5: invalid type, expected a sequence"]);
     assert_load_error(&format!("{tls}[gossip]\nkeys = 'other.keys'\n"), &["other.keys"]);
     assert_load_error(
         &format!("{tls}[gossip]\nkeys = 'gossip.keys'\n").replace("tls.key", "gossip.keys"),
