@@ -115,8 +115,13 @@ impl<'a> StoreUrl<'a> {
     ///
     /// The error has the position of the parameter, because its name can be the rest of a password with a `?` or a `&`.
     pub fn reject_unknown_parameters(&self, driver_names: &[&str]) -> Result<(), String> {
-        if self.fragment.contains('=') {
-            return Err("the URL has a parameter after `#`: separate parameters with `&`".to_owned());
+        let names = BTreeSet::from_iter(self.known_names.iter().chain(driver_names).copied());
+
+        // As a part of the value before it, `?sslmode=require` would have no effect.
+        if self.fragment.contains('=') || names.iter().any(|name| self.query.contains(&format!("?{name}="))) {
+            return Err(
+                "the URL has a parameter after `#` or a second `?`: separate parameters with `&`".to_owned()
+            );
         }
 
         let is_known = |name: &str| {
@@ -128,7 +133,6 @@ impl<'a> StoreUrl<'a> {
         let Some((_, unknown)) = self.parameters().find(|(name, _)| !is_known(name)) else { return Ok(()) };
 
         let position = self.query.split('&').take_while(|parameter| *parameter != unknown).count() + 1;
-        let names = BTreeSet::from_iter(self.known_names.iter().chain(driver_names).copied());
         Err(format!(
             "parameter {position} of the URL is unknown: remove it, or write `?name=value&name=value` with these names: {}",
             Vec::from_iter(names).join(", ")
@@ -251,7 +255,7 @@ mod tests {
             url.reject_unknown_parameters(&["user", "options[NAME]"])
         };
 
-        for query in ["", "user=a&options[b]=c", "user=a#insecure"] {
+        for query in ["", "user=a&options[b]=c", "user=a#insecure", "user=a?b=c"] {
             assert_eq!(check(query), Ok(()), "{query}");
         }
         for query in ["secret=1", "secret", "window:secret", "user[secret]=1&user=a"] {
@@ -259,7 +263,9 @@ mod tests {
             assert!(error.starts_with("parameter 2 ") && !error.contains("secret"), "{error}");
             assert!(error.ends_with("options[NAME], user, window"), "{error}");
         }
-        assert!(check("user=a#window=2h").unwrap_err().contains("after `#`"));
+        for query in ["user=a#window=2h", "user=a?window=2h"] {
+            assert!(check(query).unwrap_err().contains("separate parameters with `&`"), "{query}");
+        }
     }
 
     #[test]
