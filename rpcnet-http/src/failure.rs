@@ -5,16 +5,12 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use data_encoding::BASE64_NOPAD;
 use rpcnet::{Code, Executed, Reason, ResponseKind, Status, workspace::plain_json::ErrorDetails};
 use rpcnet_cluster::reason;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{
-    dialect::{Dialect, Encoding},
-    rejections::NotRejected,
-};
+use crate::{encoding::Encoding, rejections::NotRejected};
 
 /// The maximum length of a message that is copied from a typed error. The body also has the whole error.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
@@ -25,7 +21,7 @@ pub(crate) struct Failure {
     status: Status,
     /// The kind and the JSON of the error that the method returned.
     method_error: Option<(ResponseKind, String)>,
-    /// The status under `/api`, if it does not follow from `status`.
+    /// The HTTP status, if it does not follow from `status`.
     http_status: Option<StatusCode>,
 }
 
@@ -36,20 +32,15 @@ impl From<Status> for Failure {
 }
 
 impl Failure {
-    /// The type of the detail that contains the error of a method, outside of `/api`.
-    pub(crate) const DETAIL_TYPE: &str = "rpcnet.MethodError";
-
-    /// Sets the status under `/api`.
     pub(crate) fn with_http_status(self, status: StatusCode) -> Self {
         Self { http_status: Some(status), ..self }
     }
 
     /// Includes the earlier attempts of a keyed call, which its headers or its server report. A method's own error already does.
-    pub(crate) fn of_request(mut self, headers: &axum::http::HeaderMap, dialect: Dialect) -> Self {
+    pub(crate) fn of_request(mut self, headers: &axum::http::HeaderMap) -> Self {
         let is_keyed_retry =
             ["idempotency-key", "rpcnet-retry-age-ms"].iter().all(|name| headers.contains_key(*name));
-        let may_have_run = is_keyed_retry && dialect == Dialect::Plain
-            || rpcnet::workspace::Sentence::EarlierAttempt.is_in(&self.status);
+        let may_have_run = is_keyed_retry || rpcnet::workspace::Sentence::EarlierAttempt.is_in(&self.status);
         if may_have_run && self.method_error.is_none() {
             self.status = self.status.after_possible_run();
         }
@@ -71,11 +62,8 @@ impl Failure {
         };
 
         let own_message = own_message(&json);
-        let whole = match encoding.dialect {
-            Dialect::Connect => &json,
-            Dialect::Plain => &json[..json.floor_char_boundary(MESSAGE_BYTES_MAX)],
-        };
-        let message = own_message.as_deref().unwrap_or(whole);
+        let start = &json[..json.floor_char_boundary(MESSAGE_BYTES_MAX)];
+        let message = own_message.as_deref().unwrap_or(start);
 
         let chosen = details.http_status.filter(|status| (400..600).contains(status));
         let default = if kind == ResponseKind::AppError { 500 } else { 422 };
@@ -87,52 +75,18 @@ impl Failure {
     }
 
     /// The error of a method is inserted as text, because a `Value` would round integers of more than 64 bits.
-    pub(crate) fn to_json(&self, dialect: Dialect) -> String {
+    pub(crate) fn to_json(&self) -> String {
+        let code = self.status.code().name().to_ascii_lowercase();
+        let (reason, executed) = (self.reason_name(), self.executed_name());
         let message = json!(self.status.message());
-        let code = match (self.status.code(), dialect) {
-            (Code::Cancelled, Dialect::Connect) => "canceled".to_owned(),
-            (code, _) => code.name().to_ascii_lowercase(),
-        };
 
-        let error = match (&self.method_error, dialect) {
-            (Some((_, error)), Dialect::Connect) => {
-                let (name, value) = (Self::DETAIL_TYPE, BASE64_NOPAD.encode(error.as_bytes()));
-                format!(r#","details":[{{"type":"{name}","value":"{value}","debug":{error}}}]"#)
-            }
-            (Some((ResponseKind::TypedError, error)), Dialect::Plain) => format!(r#","error":{error}"#),
+        let error = match &self.method_error {
+            Some((ResponseKind::TypedError, error)) => format!(r#","error":{error}"#),
             _ => String::new(),
         };
-
-        let outcome = match dialect {
-            Dialect::Connect => String::new(),
-            Dialect::Plain => {
-                format!(r#","reason":"{}","executed":"{}""#, self.reason_name(), self.executed_name())
-            }
-        };
-        format!(r#"{{"code":"{code}"{outcome},"message":{message}{error}}}"#)
-    }
-
-    pub(crate) fn into_response(self, dialect: Dialect) -> Response {
-        let status = match dialect {
-            Dialect::Connect => status_of_code(self.status.code()),
-            Dialect::Plain => self.http_status.unwrap_or_else(|| status_code(&self.status)),
-        };
-
-        let is_unsupported_type = self.http_status == Some(StatusCode::UNSUPPORTED_MEDIA_TYPE)
-            && self.status.reason() == Reason::UndecodableArguments;
-        let accept_post = is_unsupported_type.then_some([("accept-post", "application/json")]);
-        if is_unsupported_type && dialect == Dialect::Connect {
-            return (StatusCode::UNSUPPORTED_MEDIA_TYPE, accept_post, format!("{}\n", self.status.message()))
-                .into_response();
-        }
-
-        let headers = [("content-type", "application/json"), ("rpcnet-executed", self.executed_name())];
-        let seconds = self.status.retry_after().map(|delay| delay.as_millis().div_ceil(1000));
-        let retry_after = seconds.map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
-
-        let may_have_run = self.method_error.is_some() || self.status.executed_in_call() != Executed::No;
-        let not_rejected = may_have_run.then_some(Extension(NotRejected));
-        (status, headers, accept_post, retry_after, not_rejected, self.to_json(dialect)).into_response()
+        format!(
+            r#"{{"code":"{code}","reason":"{reason}","executed":"{executed}","message":{message}{error}}}"#
+        )
     }
 
     fn reason_name(&self) -> String {
@@ -151,6 +105,24 @@ impl Failure {
             Executed::Unknown => "unknown",
             Executed::Yes => "yes",
         }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let status = self.http_status.unwrap_or_else(|| status_code(&self.status));
+
+        let is_unsupported_type = self.http_status == Some(StatusCode::UNSUPPORTED_MEDIA_TYPE)
+            && self.status.reason() == Reason::UndecodableArguments;
+        let accept_post = is_unsupported_type.then_some([("accept-post", "application/json")]);
+
+        let headers = [("content-type", "application/json"), ("rpcnet-executed", self.executed_name())];
+        let seconds = self.status.retry_after().map(|delay| delay.as_millis().div_ceil(1000));
+        let retry_after = seconds.map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
+
+        let may_have_run = self.method_error.is_some() || self.status.executed_in_call() != Executed::No;
+        let not_rejected = may_have_run.then_some(Extension(NotRejected));
+        (status, headers, accept_post, retry_after, not_rejected, self.to_json()).into_response()
     }
 }
 

@@ -29,7 +29,6 @@
 //! | `/` | a live page with this node's view of the cluster |
 //! | `POST /api/Service/method` | calls a method with JSON. A response stream becomes server-sent events |
 //! | `/api/openapi.json` | an OpenAPI 3.1 document of the methods |
-//! | `POST /Service/method`, `/openapi.json` | the same with tagged values and other statuses, for the callers of release 0.2.0 |
 //!
 //! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
 //! bearer tokens and client certificates. An [`HttpService`] serves the same paths inside an existing axum application.
@@ -66,14 +65,14 @@
 //! ```
 
 // A request comes from `listener` and its `connection`, or from the mounted `service`, and passes `routes` and `access`. Then `gateway` makes a
-// call, or `prometheus`, `page` or `openapi` reads from `process`, which holds the handles of the server, the node and the client. `dialect` and
-// `failure` contain the differences between the paths with and without `/api`.
+// call, or `prometheus`, `page` or `openapi` reads from `process`, which holds the handles of the server, the node and the client. `encoding` and
+// `failure` write the JSON of a response.
 
 mod access;
 mod builder;
 mod connection;
 mod cors;
-mod dialect;
+mod encoding;
 mod error;
 mod event_log;
 mod ext;

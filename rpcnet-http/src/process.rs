@@ -46,11 +46,7 @@ pub(crate) struct Process {
     pub(crate) survey: Mutex<Weak<Mutex<Survey>>>,
     /// Routes keys if `client` is for other workers than this one.
     own_cluster_client: OnceLock<ResilientClient>,
-    /// Set when a keyed call has run here because the worker of its key could not verify the caller.
-    pub(crate) has_unrouted_keys: OnceLock<()>,
     route_warning: OnceLock<()>,
-    /// Whether the node has started with a certificate that is only for servers.
-    pub(crate) lacks_client_auth: AtomicBool,
     /// The services to which calls are forwarded, or `None` for all.
     pub(crate) forwarded: Option<Schema>,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.
@@ -83,7 +79,6 @@ impl Process {
         }
         drop(not_ready_reason);
 
-        self.lacks_client_auth.store(node.call_transport().lacks_client_auth(), Ordering::Relaxed);
         self.runtimes.lock().push(Handle::current());
         self.client.lock().get_or_insert_with(|| client_for_all_workers(node));
         Ok(())

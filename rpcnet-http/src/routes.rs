@@ -27,7 +27,6 @@ use tower_http::{
 use crate::{
     access::{AccessPolicy, Caller, Insight},
     cors,
-    dialect::Dialect,
     failure::Failure,
     gateway::{self, Gateway},
     limits::HttpLimits,
@@ -100,7 +99,7 @@ impl Routes {
 
     /// Passes a request to its handler. Calls skip the router, whose boxed layers and extractors cost as much as a short method.
     async fn route(&self, mut request: Request, source: &Source) -> Response {
-        if request.method() != Method::POST || plain_method_name(request.uri()).is_none() {
+        if request.method() != Method::POST || method_name(request.uri()).is_none() {
             request.extensions_mut().insert(source.clone());
             let Ok(response) = Box::pin(self.router.clone().call(request)).await;
             return response;
@@ -112,20 +111,21 @@ impl Routes {
             Err(status) => return refusal(&self.process.access, &head.uri, &head.headers, status),
         };
 
-        let name = plain_method_name(&head.uri).expect("the path was checked above");
-        let response =
-            self.gateway.call(caller, name, Dialect::Plain, &head.headers, body, source.shutdown()).await;
-        response.unwrap_or_else(|failure| {
-            failure.of_request(&head.headers, Dialect::Plain).into_response(Dialect::Plain)
-        })
+        let name = method_name(&head.uri).expect("the path was checked above");
+        let response = self.gateway.call(caller, name, &head.headers, body, source.shutdown()).await;
+        response.unwrap_or_else(|failure| failure.of_request(&head.headers).into_response())
     }
 }
 
 /// Returns `Service/method` for the path `/api/Service/method`, unless it needs decoding.
-fn plain_method_name(uri: &Uri) -> Option<&str> {
-    let name = uri.path().strip_prefix("/api/").filter(|name| !name.contains('%'))?;
-    let (service, method) = name.split_once('/')?;
-    (!service.is_empty() && !method.is_empty() && !method.contains('/')).then_some(name)
+fn method_name(uri: &Uri) -> Option<&str> {
+    uri.path().strip_prefix("/api/").filter(|name| !name.contains('%') && is_method_name(name))
+}
+
+/// Returns whether `name` has the form `Service/method`.
+fn is_method_name(name: &str) -> bool {
+    name.split_once('/')
+        .is_some_and(|(service, method)| !service.is_empty() && !method.is_empty() && !method.contains('/'))
 }
 
 /// Returns the header `Accept-Encoding`, which can have several lines.
@@ -165,9 +165,7 @@ fn router(process: &Arc<Process>, gateway: Arc<Gateway>) -> Router {
         .route("/events", get(page::events))
         .route("/metrics", get(metrics))
         .route_layer(from_fn(require_monitoring))
-        .route("/openapi.json", document.clone())
         .route("/api/openapi.json", document)
-        .route("/{service}/{method}", call.clone())
         .route("/api/{service}/{method}", call)
         .method_not_allowed_fallback(wrong_method)
         // Applies only to the routes above.
@@ -201,7 +199,7 @@ async fn authenticate(
 async fn require_monitoring(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     match caller.check_insight(Insight::WithoutErrorTexts) {
         Ok(()) => next.run(request).await,
-        Err(status) => Failure::from(status).into_response(Dialect::Connect),
+        Err(status) => Failure::from(status).into_response(),
     }
 }
 
@@ -228,9 +226,8 @@ async fn admit(
 
 /// Returns the response for an error of [`admit`].
 fn refusal(access: &AccessPolicy, uri: &Uri, headers: &HeaderMap, status: Status) -> Response {
-    let dialect = Dialect::of(uri.path());
     let needs_token = status.code() == Code::Unauthenticated && access.tokens.is_some();
-    let mut response = Failure::from(status).of_request(headers, dialect).into_response(dialect);
+    let mut response = Failure::from(status).of_request(headers).into_response();
 
     if needs_token {
         // `Basic` makes a browser ask for the token.
@@ -240,27 +237,34 @@ fn refusal(access: &AccessPolicy, uri: &Uri, headers: &HeaderMap, status: Status
     response
 }
 
-async fn unknown_path(uri: Uri) -> Response {
-    let message =
-        "unknown path; use /, /livez, /readyz, /metrics, /api/openapi.json, or POST /api/Service/method";
-    if uri.path().split('/').nth(1) == Some("api") {
-        let message = format!("{:.256}: {message}", uri.path());
-        return Failure::from(Status::new(Reason::UnknownMethod, Executed::No, message))
-            .into_response(Dialect::Plain);
+/// Needs no authentication, so the response depends only on the request, and not on the methods that exist.
+async fn unknown_path(method: Method, uri: Uri, headers: HeaderMap) -> Response {
+    let path = uri.path();
+    let all_paths = "use /, /livez, /readyz, /metrics, /api/openapi.json, or POST /api/Service/method";
+
+    if path.split('/').nth(1) == Some("api") {
+        let message = format!("{path:.256}: unknown path; {all_paths}");
+        return Failure::from(Status::new(Reason::UnknownMethod, Executed::No, message)).into_response();
     }
-    (StatusCode::NOT_FOUND, format!("{message}\n")).into_response()
+
+    let is_call = method == Method::POST && path.strip_prefix('/').is_some_and(is_method_name);
+    if !is_call && path != "/openapi.json" {
+        return (StatusCode::NOT_FOUND, format!("unknown path; {all_paths}\n")).into_response();
+    }
+
+    let mut message = format!("unknown path; insert /api before {path:.256}: {method} /api{path:.256}\n");
+    if is_call && headers.contains_key("idempotency-key") {
+        // Stores can have records of this path, which belong to another caller than those under `/api`.
+        message += "if an earlier attempt with this `Idempotency-Key` may have run without /api, check its outcome first: \
+                    it can run again under /api\n";
+    }
+    (StatusCode::NOT_FOUND, message).into_response()
 }
 
-async fn wrong_method(dialect: Dialect) -> Response {
-    let status = StatusCode::METHOD_NOT_ALLOWED;
-    match dialect {
-        Dialect::Connect => status.into_response(),
-        Dialect::Plain => {
-            let message = "unsupported HTTP method for this path; use one from the header `Allow`";
-            let failure = Failure::from(Status::new(Reason::UndecodableArguments, Executed::No, message));
-            failure.with_http_status(status).into_response(dialect)
-        }
-    }
+async fn wrong_method() -> Failure {
+    let message = "unsupported HTTP method for this path; use one from the header `Allow`";
+    let failure = Failure::from(Status::new(Reason::UndecodableArguments, Executed::No, message));
+    failure.with_http_status(StatusCode::METHOD_NOT_ALLOWED)
 }
 
 fn health(result: Result<(), impl Display>) -> Response {
@@ -276,11 +280,8 @@ async fn metrics(State(process): ProcessState) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], prometheus::render(&process).await)
 }
 
-async fn openapi_document(
-    State((process, has_tokens)): State<(Arc<Process>, bool)>,
-    dialect: Dialect,
-) -> impl IntoResponse {
+async fn openapi_document(State((process, has_tokens)): State<(Arc<Process>, bool)>) -> impl IntoResponse {
     let mut schema = process.forwarded.clone().unwrap_or_default();
     schema.services.extend(process.server_schema().into_owned().services);
-    ([(header::CONTENT_TYPE, "application/json")], openapi::document(&schema, has_tokens, dialect))
+    ([(header::CONTENT_TYPE, "application/json")], openapi::document(&schema, has_tokens))
 }

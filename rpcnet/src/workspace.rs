@@ -23,7 +23,6 @@ pub use crate::call::{
 };
 
 // Handovers. `rpcnet-cluster` is the client of the protocol that moves a request id to another worker.
-// `rpcnet-http` uses the protocol for HTTP calls with an idempotency key.
 pub use crate::base::{Handover, HandoverNote, HandoverStep, ServerRecords};
 
 // Services with one name. `rpcnet-cluster` selects the workers with the type arguments of a call, and finds such

@@ -209,8 +209,8 @@ async fn two_workers_of_compute_share_a_store_and_accept_the_earlier_names_of_th
     let second = start("compute-2", first.address("gossip")).await;
     second.wait_for("GET /metrics", "", "compute-1").await;
 
-    let job = first.wait_for("POST /Compute/create_job", "{}", "").await;
-    assert_eq!(second.wait_for("POST /Compute/create_job", "{}", "").await, job);
+    let job = first.wait_for("POST /api/Compute/create_job", "{}", "").await;
+    assert_eq!(second.wait_for("POST /api/Compute/create_job", "{}", "").await, job);
 }
 
 #[test]

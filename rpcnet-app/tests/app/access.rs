@@ -48,16 +48,14 @@ async fn rules_apply_to_the_tokens_of_the_port_and_of_a_mounted_service() {
     assert_eq!(warnings.text(), "");
 
     for (caller, status) in [("ops", "200"), ("shop", "403")] {
-        for path in ["/api/Inventory/count", "/Inventory/count"] {
-            let request = Request::post(path)
-                .header("content-type", "application/json")
-                .header("authorization", format!("Bearer {caller}-token"));
-            let response = mounted.call(request.body("[]".to_owned()).unwrap()).await.unwrap();
-            assert_eq!(response.status().as_str(), status, "{caller} {path}");
+        let request = Request::post("/api/Inventory/count")
+            .header("content-type", "application/json")
+            .header("authorization", format!("Bearer {caller}-token"));
+        let response = mounted.call(request.body("[]".to_owned()).unwrap()).await.unwrap();
+        assert_eq!(response.status().as_str(), status, "{caller}");
 
-            let response = http_with(&worker.http, &format!("POST {path}"), &token_header(caller)).await;
-            assert!(response.starts_with(status), "{response}");
-        }
+        let response = http_with(&worker.http, COUNT, &token_header(caller)).await;
+        assert!(response.starts_with(status), "{response}");
     }
 }
 

@@ -410,7 +410,7 @@ async fn the_feed_is_no_service_of_the_program() {
     assert_eq!(registry.workers()[0].tags["rpcnet.services"], "Inventory");
     assert_eq!(Vec::from_iter(server.schema().services.into_keys()), ["Inventory"]);
 
-    for path in ["/RegistryFeed/follow", "/rpcnet/feed"] {
+    for path in ["/api/RegistryFeed/follow", "/api/rpcnet/feed"] {
         assert_contains(http(&worker.http, &format!("POST {path}")).await, &["unknown method"]);
     }
 }

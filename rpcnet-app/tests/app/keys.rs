@@ -312,10 +312,8 @@ async fn a_node_whose_id_is_in_use_rejects_keyed_calls() {
     let second = RunningApp::start(inventory(second)).await;
     wait_until(async || node.is_id_in_use()).await;
 
-    for request in [RESERVE, "POST /Inventory/reserve"] {
-        let response = http_with(&second.http, request, &key(0).replace("order-0", &id.to_string())).await;
-        assert_contains(response, &["503", "another node with the id of this one"]);
-    }
+    let response = http_with(&second.http, RESERVE, &key(0).replace("order-0", &id.to_string())).await;
+    assert_contains(response, &["503", "another node with the id of this one"]);
     assert!(http(&second.http, "POST /api/Inventory/count").await.starts_with("200"));
 }
 
@@ -494,7 +492,7 @@ async fn a_worker_whose_certificate_is_only_for_servers_serves_and_warns() {
     inventory.reserve(Uuid::new_v4()).await.unwrap();
 
     let header = format!("Idempotency-Key: {}\r\n", Uuid::new_v4());
-    let reserve = || secrets.https(&http, Some("clients"), "POST /Inventory/reserve", &header);
+    let reserve = || secrets.https(&http, Some("clients"), RESERVE, &header);
     let first = reserve().await;
     assert!(first.starts_with("200"), "{first}");
     assert_eq!(reserve().await.lines().last(), first.lines().last());

@@ -85,7 +85,7 @@ impl Worker {
         let mut stream = TcpStream::connect(&self.http).await.unwrap();
         let headers =
             format!("Host: localhost\r\nContent-Type: application/json\r\nAuthorization: Bearer {tenant}");
-        let request = format!("POST /Events/follow HTTP/1.1\r\n{headers}\r\nContent-Length: 2\r\n\r\n[]");
+        let request = format!("POST /api/Events/follow HTTP/1.1\r\n{headers}\r\nContent-Length: 2\r\n\r\n[]");
         stream.write_all(request.as_bytes()).await.unwrap();
 
         let mut status = [0; 12];
@@ -150,7 +150,8 @@ async fn idle_tls_connections_make_room_although_the_program_holds_most_files() 
 async fn the_event_streams_of_one_tenant_leave_room_for_a_second_tenant() {
     let worker = Worker::start(FILES, 0, None);
     let count = async |tenant| {
-        http_with(&worker.http, "POST /Inventory/count", &format!("Authorization: Bearer {tenant}\r\n")).await
+        http_with(&worker.http, "POST /api/Inventory/count", &format!("Authorization: Bearer {tenant}\r\n"))
+            .await
     };
 
     let mut streams = Vec::new();

@@ -317,12 +317,18 @@ async fn each_http_port_passes_a_call_to_the_worker_of_its_key() {
     ports.push(gateway.local_addr().to_string());
 
     for (room, host) in hosts(&cluster.clients[0], 0..8, 0).await {
-        for (port, path) in ports.iter().flat_map(|port| [(port, "POST /api/Rooms"), (port, "POST /Rooms")]) {
+        for port in &ports {
             let key = format!("Idempotency-Key: {}\r\n", Uuid::new_v4());
-            assert_contains(http(port, &format!("{path}/host\n[0,{room}]")).await, &["200 OK", &host]);
-            assert_contains(http(port, &format!("{path}/follow\n[{room}]")).await, &["200 OK", &host]);
             assert_contains(
-                http_with(port, &format!("{path}/enter\n[{room}]"), &key).await,
+                http(port, &format!("POST /api/Rooms/host\n[0,{room}]")).await,
+                &["200 OK", &host],
+            );
+            assert_contains(
+                http(port, &format!("POST /api/Rooms/follow\n[{room}]")).await,
+                &["200 OK", &host],
+            );
+            assert_contains(
+                http_with(port, &format!("POST /api/Rooms/enter\n[{room}]"), &key).await,
                 &["200 OK", &host],
             );
         }

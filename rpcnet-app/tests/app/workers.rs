@@ -181,7 +181,7 @@ async fn one_rule_applies_to_rpc_and_http() {
         let result = InventoryClient::new(patient(&caller.client())).count().await;
         assert_eq!(result.err().map(|error| error.reason().unwrap()), reason);
 
-        let response = secrets.https(&worker.http, Some(group), "POST /Inventory/count", "").await;
+        let response = secrets.https(&worker.http, Some(group), "POST /api/Inventory/count", "").await;
         assert!(response.starts_with(status), "{response}");
     }
 
@@ -198,7 +198,7 @@ async fn the_monitoring_token_reads_metrics_but_calls_no_method_without_a_rule()
 
     let token = "Authorization: Bearer secret\r\n";
     assert_contains(secrets.https(&worker.http, None, "GET /metrics", token).await, &["cluster_members"]);
-    assert!(secrets.https(&worker.http, None, "POST /Inventory/count", token).await.starts_with("403"));
+    assert!(secrets.https(&worker.http, None, "POST /api/Inventory/count", token).await.starts_with("403"));
 }
 
 #[tokio::test]
@@ -212,8 +212,8 @@ async fn the_http_port_forwards_no_calls_with_the_certificate_of_its_node() {
     wait_for_workers(&caller, 1).await;
 
     let address = caller.http().local_addr().to_string();
-    let response = secrets.https(&address, Some("guests"), "POST /Inventory/count", "").await;
-    assert_contains(response, &["501", "unknown method"]);
+    let response = secrets.https(&address, Some("guests"), "POST /api/Inventory/count", "").await;
+    assert_contains(response, &["404", "unknown method"]);
 }
 
 #[tokio::test]
@@ -324,9 +324,7 @@ async fn the_log_has_a_link_to_the_page() {
 async fn an_http_call_gets_503_instead_of_404_until_the_worker_has_its_services() {
     let worker = app(&[]).bind().await.unwrap();
     let address = worker.http().local_addr().to_string();
-    for request in ["POST /api/Inventory/count", "POST /Inventory/count"] {
-        assert!(http(&address, request).await.starts_with("503"), "{request}");
-    }
+    assert!(http(&address, "POST /api/Inventory/count").await.starts_with("503"));
 
     let _worker = RunningApp::start(worker.service(InventoryServer::new(Stock(1)))).await;
     assert!(http(&address, "POST /api/Inventory/count").await.starts_with("200"));

@@ -17,7 +17,6 @@ use tokio::{
 use super::headers::{self, invalid_request, unsupported};
 use crate::{
     access::Origin,
-    dialect::Dialect,
     failure::Failure,
     limits::{HttpLimits, OVERLOAD_PAUSE},
     reserve::{Holding, Reserve},
@@ -77,11 +76,10 @@ impl Bodies {
         }
     }
 
-    /// Returns the JSON of the body behind the prefix of `dialect`, and its memory. An empty body stands for no arguments.
+    /// Returns the JSON of the body behind the prefix of plain JSON, and its memory. An empty body stands for no arguments.
     pub(super) async fn read_arguments(
         &self,
         origin: Origin,
-        dialect: Dialect,
         headers: &HeaderMap,
         body: Body,
     ) -> Result<(Vec<u8>, Reservation<'_>), Failure> {
@@ -91,7 +89,7 @@ impl Bodies {
         let declared_bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
         self.check_size(declared_bytes)?;
 
-        let prefix = dialect.message_prefix();
+        let prefix = rpcnet::workspace::plain_json::PREFIX;
         let mut message = Vec::with_capacity(prefix.len() + declared_bytes.min(UNRESERVED_BYTES_MAX));
         message.extend_from_slice(prefix);
 

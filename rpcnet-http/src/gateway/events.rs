@@ -16,7 +16,7 @@ use rpcnet::{
     workspace::{ResumeMark, hand_over_within},
 };
 
-use crate::{connection::ShutdownSignal, dialect::Encoding, failure::Failure};
+use crate::{connection::ShutdownSignal, encoding::Encoding, failure::Failure};
 
 /// The interval of comments in an idle stream whose client resumes it. The generated clients move after three missing ones.
 const RESUMED_KEEPALIVE: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ pub(super) fn resumed_response(
     });
     let events = stream::iter(position.transpose()?).chain(events);
 
-    // The header shows the client that its mark was checked. Earlier releases ignore it.
+    // The header shows the client that its mark was checked. A proxy can have dropped the mark.
     let response = response_with(events, KeepAlive::new().interval(RESUMED_KEEPALIVE));
     Ok(([(ResumeMark::NAME, "accepted")], response).into_response())
 }
@@ -87,7 +87,7 @@ fn item_events(items: Streaming<Bytes>, encoding: Encoding) -> impl Stream<Item 
         Some(match items.next().await.map(|item| with_data(Event::default(), &item?, encoding)) {
             Some(Ok(event)) => (event, Some(items)),
             Some(Err(status)) => {
-                (Event::default().event("error").data(Failure::from(status).to_json(encoding.dialect)), None)
+                (Event::default().event("error").data(Failure::from(status).to_json()), None)
             }
             None => (Event::default().event("end").data("{}"), None),
         })

@@ -8,8 +8,6 @@ use rpcnet::{
     workspace::{ResumeMark, TRACE_STATE, TraceParent, parse_trace_state},
 };
 
-use crate::dialect::Dialect;
-
 /// The headers that do not become metadata. They belong to HTTP, to the browser or to this gateway.
 const TRANSPORT_HEADERS: [&str; 14] = [
     "accept",
@@ -28,11 +26,8 @@ const TRANSPORT_HEADERS: [&str; 14] = [
     "upgrade",
 ];
 
-/// The prefixes that are reserved for further such headers.
-const TRANSPORT_PREFIXES: [&str; 3] = ["connect-", "proxy-", "sec-"];
-
-/// The prefix of the headers of [`Dialect::Plain`]. On the other paths, they are metadata.
-const OWN_PREFIX: &str = "rpcnet-";
+/// The prefixes that are reserved for further such headers. The mark of a resumed stream is metadata nevertheless.
+const TRANSPORT_PREFIXES: [&str; 4] = ["connect-", "proxy-", "rpcnet-", "sec-"];
 
 /// Returns whether the body is JSON in UTF-8.
 ///
@@ -45,19 +40,15 @@ pub(super) fn is_json(headers: &HeaderMap) -> bool {
 }
 
 /// Converts the headers of a request to the timeout, the trace and the metadata of its call.
-pub(super) fn call_options(headers: &HeaderMap, dialect: Dialect) -> Result<CallOptions, Status> {
-    if let Some(version) = text(headers, "connect-protocol-version").filter(|version| *version != "1") {
-        return Err(invalid_request(format!("unsupported `Connect-Protocol-Version: {version}`; use 1")));
-    }
-
-    let metadata = metadata(headers, dialect)?;
+pub(super) fn call_options(headers: &HeaderMap) -> Result<CallOptions, Status> {
+    let metadata = metadata(headers)?;
     let mark = ResumeMark::of(&metadata);
 
     let mut options = CallOptions::new().metadata(metadata);
     if let Some(mark) = mark {
         options = options.resume_mark(mark);
     }
-    if let Some(timeout) = timeout(headers, dialect)? {
+    if let Some(timeout) = timeout(headers)? {
         options = options.timeout(timeout);
     }
     if let Some(context) = trace(headers) {
@@ -76,25 +67,22 @@ fn trace(headers: &HeaderMap) -> Option<TraceContext> {
     }
 }
 
-fn timeout(headers: &HeaderMap, dialect: Dialect) -> Result<Option<Duration>, Status> {
-    let name = match dialect {
-        Dialect::Plain if text(headers, "rpcnet-timeout-ms").is_some() => "Rpcnet-Timeout-Ms",
-        _ => "Connect-Timeout-Ms",
-    };
-    let Some(value) = text(headers, name) else { return Ok(None) };
+fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
+    let Some(value) = text(headers, "rpcnet-timeout-ms") else { return Ok(None) };
 
     match value.parse() {
         Ok(millis) if value.len() <= 10 => Ok(Some(Duration::from_millis(millis))),
-        _ => Err(invalid_request(format!("invalid `{name}: {value}`; use a number of at most 10 digits"))),
+        _ => Err(invalid_request(format!(
+            "invalid `Rpcnet-Timeout-Ms: {value}`; use a number of at most 10 digits"
+        ))),
     }
 }
 
-fn metadata(headers: &HeaderMap, dialect: Dialect) -> Result<Metadata, Status> {
+fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
     let mut metadata = Metadata::new();
     let is_transport = |name| {
         TRANSPORT_HEADERS.contains(&name)
-            || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            || dialect == Dialect::Plain && name.starts_with(OWN_PREFIX) && name != ResumeMark::NAME
+            || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && name != ResumeMark::NAME
     };
     for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
         let value = joined_values(headers, name);

@@ -1,10 +1,10 @@
 //! Sends a keyed call to the worker that has its record, and a routed call to the worker of its key.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use rpcnet::{
-    CallOptions, Code, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
-    workspace::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, Sentence},
+    CallOptions, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
+    workspace::{HttpCaller, KeyRoute, Sentence},
 };
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use tokio::time::Instant;
@@ -68,57 +68,6 @@ pub(super) async fn invoke_routed(
         }
         result => result,
     }
-}
-
-/// Like [`invoke`], for the paths without `/api`. Earlier releases ran their calls here, and their programs must keep working.
-pub(super) async fn invoke_without_api(
-    process: &Process,
-    caller: Caller,
-    request: Request,
-    caller_timeout: Option<Duration>,
-) -> Result<Response, Status> {
-    // A store keeps the records of earlier releases, which belong to the caller and not to an HTTP client with its name.
-    let has_store = process.server.get().is_some_and(|server| server.keyed_gauge().store_health().is_some());
-    if has_store || process.lacks_client_auth.load(Ordering::Relaxed) || process.client_for_keys().is_none() {
-        return local::invoke(process, caller, request).await;
-    }
-
-    // A call that runs here must have the same record as one that is routed here.
-    let mut here = request.clone_without_items();
-    add_caller(&mut here, &caller, KeyRoute::Worker)?;
-
-    // The worker of the key does not know of a call that has run here in its place.
-    if process.has_unrouted_keys.get().is_some() {
-        let reply =
-            local::attempt(process, caller.clone(), here.clone_without_items(), Handover::LOOKUP.into())
-                .await;
-        if reply.is_err_and(|status| HandoverNote::of(&status).is_some_and(|note| note.has_record)) {
-            return local::invoke(process, caller, here).await;
-        }
-    }
-
-    match invoke(process, caller.clone(), request, caller_timeout).await {
-        Err(status) if cannot_verify_caller(&status) => {}
-        result => return result,
-    }
-    process.has_unrouted_keys.get_or_init(|| ());
-
-    // The handover can have left a note here, whose turn permits the run. It names the worker that has just refused the call.
-    let in_turn = |turn| Handover { turn, step: HandoverStep::Run { has_searched: true } }.into();
-    let result = local::attempt(process, caller.clone(), here.clone_without_items(), in_turn(0)).await;
-    match result.as_ref().err().and_then(HandoverNote::of).map(|note| (note.turn, note.targets.len())) {
-        Some((turn, 0 | 1)) => local::attempt(process, caller, here, in_turn(turn)).await,
-        // A further target can have run the request. Without a turn, the call counts as a retry that is older than the records.
-        Some(_) => local::invoke(process, caller, here).await,
-        None => result,
-    }
-}
-
-/// Returns whether the worker of the key does not trust this node, or is of release 0.2.0.
-fn cannot_verify_caller(status: &Status) -> bool {
-    let is_untrusted =
-        status.reason() == Reason::PermissionDenied && status.code() == Code::FailedPrecondition;
-    status.executed() == Executed::No && (is_untrusted || status.reason() == Reason::IncompatibleMethod)
 }
 
 async fn invoke_here(process: &Process, caller: Caller, mut request: Request) -> Result<Response, Status> {

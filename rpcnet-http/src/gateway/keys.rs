@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use uuid::{Uuid, Version};
 
 use super::headers::{self, invalid_request};
-use crate::dialect::Dialect;
 
 /// The namespace of request ids that are derived from idempotency keys. Changing it would make stored records unreachable.
 const KEY_NAMESPACE: Uuid = Uuid::from_u128(0x6b1f_0c52_9a47_4d3e_8e25_c7d1_53b0_a964);
@@ -22,11 +21,9 @@ pub(super) fn key(headers: &HeaderMap) -> Option<&str> {
 pub(super) fn mark_retry(
     options: CallOptions,
     headers: &HeaderMap,
-    dialect: Dialect,
     arrived_at: Option<Instant>,
 ) -> Result<CallOptions, Status> {
-    let Some(age) = headers::text(headers, "rpcnet-retry-age-ms").filter(|_| dialect == Dialect::Plain)
-    else {
+    let Some(age) = headers::text(headers, "rpcnet-retry-age-ms") else {
         return Ok(options);
     };
     let Ok(millis) = age.parse() else {
@@ -66,7 +63,6 @@ pub(super) fn add_request_id(
     request: &mut Request,
     headers: &HeaderMap,
     key_owner: Option<&Identity>,
-    dialect: Dialect,
 ) -> Result<(), Status> {
     let name = &request.name;
     request.request_id = match (request.idempotency, key(headers)) {
@@ -77,11 +73,6 @@ pub(super) fn add_request_id(
             )));
         }
         (Idempotency::AtMostOnce, _) if is_retry(request) => return Err(unsafe_retry_error(name)),
-        (Idempotency::AtMostOnce, Some(_)) if dialect == Dialect::Connect => {
-            return Err(invalid_request(format!(
-                "{name} has no parameter `request_id`, so a retry would run it again; remove the header `Idempotency-Key`"
-            )));
-        }
         _ => None,
     };
     Ok(())

@@ -1,27 +1,14 @@
 //! Sends a call to the server of this process.
 
-use rpcnet::{Executed, Reason, Request, Response, Status, workspace::AttemptTerms};
+use rpcnet::{Executed, Reason, Request, Response, Status};
 
 use crate::{access::Caller, process::Process};
 
-pub(super) fn invoke(
-    process: &Process,
-    caller: Caller,
-    request: Request,
-) -> impl Future<Output = Result<Response, Status>> {
-    attempt(process, caller, request, AttemptTerms::default())
-}
-
-pub(super) async fn attempt(
-    process: &Process,
-    caller: Caller,
-    request: Request,
-    terms: AttemptTerms,
-) -> Result<Response, Status> {
+pub(super) async fn invoke(process: &Process, caller: Caller, request: Request) -> Result<Response, Status> {
     let Some(server) = process.server.get() else {
         let message = "the server has not started to serve; retry later or on another node";
         return Err(Status::new(Reason::Draining, Executed::No, message));
     };
 
-    server.invoke_for(caller.peer, caller.identity, request, terms).await
+    server.invoke_for(caller.peer, caller.identity, request).await
 }

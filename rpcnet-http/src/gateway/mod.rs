@@ -31,7 +31,7 @@ use self::body::Bodies;
 use crate::{
     access::{Caller, Insight},
     connection::ShutdownSignal,
-    dialect::Dialect,
+    encoding::Encoding,
     failure::Failure,
     limits::HttpLimits,
     process::Process,
@@ -52,20 +52,16 @@ pub(crate) async fn call(
     Extension(caller): Extension<Caller>,
     Extension(source): Extension<Source>,
     path: Result<Path<(String, String)>, PathRejection>,
-    dialect: Dialect,
     headers: HeaderMap,
     body: Body,
 ) -> Response {
     match path {
         Ok(Path((service, method))) => {
             let name = format!("{service}/{method}");
-            let response = gateway.call(caller, &name, dialect, &headers, body, source.shutdown()).await;
-            response.unwrap_or_else(|failure| failure.of_request(&headers, dialect).into_response(dialect))
+            let response = gateway.call(caller, &name, &headers, body, source.shutdown()).await;
+            response.unwrap_or_else(|failure| failure.of_request(&headers).into_response())
         }
-        Err(rejection) if dialect == Dialect::Connect => rejection.into_response(),
-        Err(rejection) => {
-            Failure::from(headers::invalid_request(rejection.body_text())).into_response(dialect)
-        }
+        Err(rejection) => Failure::from(headers::invalid_request(rejection.body_text())).into_response(),
     }
 }
 
@@ -79,7 +75,6 @@ impl Gateway {
         &self,
         caller: Caller,
         name: &str,
-        dialect: Dialect,
         headers: &HeaderMap,
         body: Body,
         shutdown: &ShutdownSignal,
@@ -96,9 +91,9 @@ impl Gateway {
             return Err(Failure::unsupported_content_type());
         }
 
-        let options = headers::call_options(headers, dialect)?;
-        let encoding = dialect.encoding(headers)?;
-        let options = keys::mark_retry(options, headers, dialect, caller.arrived_at)?;
+        let options = headers::call_options(headers)?;
+        let encoding = Encoding::of(headers)?;
+        let options = keys::mark_retry(options, headers, caller.arrived_at)?;
 
         // A rejected caller gets no memory. `invoke` checks again, because the server can start while the body arrives.
         if caller.is_unverified {
@@ -106,7 +101,7 @@ impl Gateway {
         }
         self.check_rules(&caller, name).await?;
 
-        let (payload, _permit) = self.bodies.read_arguments(caller.origin(), dialect, headers, body).await?;
+        let (payload, _permit) = self.bodies.read_arguments(caller.origin(), headers, body).await?;
         let mark = options.get_resume_mark().cloned();
         if let Some(mark) = &mark {
             let process = Arc::clone(&self.process);
@@ -114,8 +109,7 @@ impl Gateway {
             events::check_move(mark, headers, Executed::No)?;
         }
 
-        let response =
-            self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
+        let response = self.invoke(caller, Request::untyped(name, payload, options), headers).await?;
 
         match (response.items, response.kind) {
             (Some(items), _) if let Some(mark) = mark => {
@@ -165,34 +159,25 @@ impl Gateway {
         caller: Caller,
         mut request: Request,
         headers: &HeaderMap,
-        dialect: Dialect,
     ) -> Result<rpcnet::Response, Status> {
         let process = &self.process;
         let name = &*request.name.clone();
         let caller_timeout = request.options.get_timeout();
-        let routes_keys = dialect == Dialect::Plain;
 
         if let Some(method) = find_method(&process.server_schema(), name) {
             if process.server_requires_credentials.get() == Some(&true) {
                 caller.check_secured_call()?;
             }
             apply_method(&mut request, Some(method), headers)?;
-
-            let key_owner = caller.identity.as_ref().filter(|_| routes_keys);
-            keys::add_request_id(&mut request, headers, key_owner, dialect)?;
+            keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
 
             // Boxed, so that other calls do not pay for the size of these futures.
-            return match (request.request_id, dialect) {
-                _ if method.route.is_some() && process.can_route() => {
-                    Box::pin(keyed::invoke_routed(process, caller, request, caller_timeout)).await
-                }
-                (None, _) => local::invoke(process, caller, request).await,
-                (_, Dialect::Plain) => {
-                    Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await
-                }
-                (_, Dialect::Connect) => {
-                    Box::pin(keyed::invoke_without_api(process, caller, request, caller_timeout)).await
-                }
+            return if method.route.is_some() && process.can_route() {
+                Box::pin(keyed::invoke_routed(process, caller, request, caller_timeout)).await
+            } else if request.request_id.is_some() {
+                Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await
+            } else {
+                local::invoke(process, caller, request).await
             };
         }
 
@@ -215,11 +200,11 @@ impl Gateway {
 
         let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
         apply_method(&mut request, method, headers)?;
-        keys::add_request_id(&mut request, headers, caller.identity.as_ref(), dialect)?;
+        keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
 
         // Each name that a client invents would otherwise add a histogram.
         let label = if method.is_some() { name } else { OTHER_METHOD };
-        if routes_keys && request.request_id.is_some() {
+        if request.request_id.is_some() {
             return Box::pin(keyed::forward(process, &client, &caller, request, label, caller_timeout)).await;
         }
         Box::pin(forward::invoke(&client, &caller, request, label, caller_timeout)).await

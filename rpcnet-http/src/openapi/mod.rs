@@ -1,19 +1,206 @@
-//! Converts the schemas of services to an OpenAPI 3.1 document: <https://spec.openapis.org/oas/v3.1.0>.
+//! The document `/api/openapi.json`, in [OpenAPI 3.1](https://spec.openapis.org/oas/v3.1.0): its operations, headers and errors.
 
-mod connect;
 mod keys;
 mod names;
-mod plain;
 mod types;
 
-use rpcnet::schema::Schema;
+use std::collections::BTreeMap;
 
-use crate::dialect::Dialect;
+use rpcnet::{
+    CallKind, Idempotency,
+    schema::{
+        Schema,
+        plain::{PlainMethod, Shape},
+    },
+};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use self::{
+    names::{ERROR, component_names},
+    types::{Types, described},
+};
+
+const INTRODUCTION: &str = "\
+A failure with the status 408, 429, 502, 503 or 504, and a lost connection, are transient. Retry them if `Rpcnet-Executed` is `no`, \
+or if the description of the operation permits it.
+
+A float that is not finite is one of the strings `NaN`, `Infinity` and `-Infinity`. An integer can also be sent as a decimal string. \
+Requests must have no unknown members, but a later version of a service can add members to its responses.";
+
+const STREAM: &str = "\
+Server-sent events. The data of each event without a name is one item as JSON, with the schema `x-rpcnet-item`. The last event is \
+`end`, or `error` with an `RpcError` as its data. Without one of them, the stream is incomplete.";
+
+/// The headers with milliseconds have at most 10 digits.
+const MILLISECONDS_MAX: u64 = 9_999_999_999;
+
+/// The keys that scripts send for a variable that was not set. The port rejects them.
+const PLACEHOLDER_KEYS: &str = r"^(?:null|undefined|None|(?:\{|urn:uuid:)?(?:[0-]{32,36}|[Ff-]{32,36})\}?)$";
 
 /// Returns the text of the document. It describes all methods except those that take a stream.
-pub(crate) fn document(schema: &Schema, has_tokens: bool, dialect: Dialect) -> String {
-    match dialect {
-        Dialect::Connect => format!("{:#}\n", connect::document(schema, has_tokens)),
-        Dialect::Plain => types::to_text(&plain::document(schema, has_tokens)),
+pub(crate) fn document(schema: &Schema, has_tokens: bool) -> String {
+    let services =
+        BTreeMap::from_iter(schema.services.iter().map(|(name, service)| (&**name, service.plain())));
+    let names = component_names(&services);
+
+    let mut tags = Vec::new();
+    let mut paths = Map::new();
+    let mut schemas = Map::from_iter([(ERROR.to_owned(), error_schema())]);
+    for (service_name, service) in &services {
+        let types = Types { service_name, service, names: &names };
+        tags.push(described(json!({ "name": service_name }), &service.docs));
+        schemas.extend(types.components());
+
+        for (name, method) in &service.methods {
+            if matches!(method.kind, CallKind::Unary | CallKind::ServerStreaming) {
+                paths.insert(
+                    format!("/api/{service_name}/{name}"),
+                    json!({ "post": operation(&types, name, method) }),
+                );
+            }
+        }
     }
+
+    let mut document = json!({
+        "openapi": "3.1.0",
+        // Relative to the document, so that it also holds under a prefix and behind a proxy.
+        "servers": [{ "url": ".." }],
+        "tags": tags,
+        "paths": paths,
+        "components": { "schemas": schemas, "parameters": headers(), "responses": { ERROR: error_response(None) } },
+    });
+
+    // Services have no version number, so a hash identifies this version of them.
+    let hash = Uuid::new_v5(&Uuid::nil(), document.to_string().as_bytes());
+    let version = format!("{:08x}", hash.as_fields().0);
+    document["info"] = json!({ "title": "RpcNet services", "version": version, "description": INTRODUCTION });
+
+    if has_tokens {
+        document["components"]["securitySchemes"] =
+            json!({ "token": { "type": "http", "scheme": "bearer" } });
+        document["security"] = json!([{ "token": [] }]);
+    }
+    types::to_text(&document)
+}
+
+fn operation(types: &Types<'_>, name: &str, method: &PlainMethod) -> Value {
+    let (idempotency, retries) = retries(method.idempotency);
+    let description = format!("{}\n\n{retries}", method.docs);
+
+    let mut headers = vec!["Rpcnet-Timeout-Ms", "Rpcnet-Large-Integers"];
+    if method.idempotency == Idempotency::Keyed {
+        headers.extend(["Idempotency-Key", "Rpcnet-Retry-Age-Ms"]);
+    }
+    let parameters = headers.iter().map(|name| json!({ "$ref": format!("#/components/parameters/{name}") }));
+
+    let arguments = types.object(&method.arguments, None);
+    let failure = match &method.error {
+        Some(error) => error_response(Some(types.shape(error))),
+        None => json!({ "$ref": format!("#/components/responses/{ERROR}") }),
+    };
+
+    let mut operation = json!({
+        "operationId": format!("{}.{name}", types.service_name),
+        "tags": [types.service_name],
+        "description": description.trim_start(),
+        "x-rpcnet-idempotency": idempotency,
+        "parameters": Value::from_iter(parameters),
+        "requestBody": { "required": true, "content": { "application/json": { "schema": arguments } } },
+        "responses": { "200": success_response(types, method.kind, &method.result), "default": failure },
+    });
+    if let Some(timeout_ms) = method.timeout_ms {
+        operation["x-rpcnet-timeout-ms"] = timeout_ms.into();
+    }
+    if let Some(argument) = &method.resume {
+        operation["x-rpcnet-resume"] = json!({ "argument": argument, "cursor": method.cursor });
+    }
+    operation
+}
+
+/// Returns the value of `x-rpcnet-idempotency`, and the same rule as a sentence.
+fn retries(idempotency: Idempotency) -> (&'static str, &'static str) {
+    match idempotency {
+        Idempotency::Read => ("read", "A retry is always safe: the method only reads."),
+        Idempotency::Idempotent => ("idempotent", "A retry is always safe: the method is idempotent."),
+        Idempotency::Keyed => {
+            ("keyed", "A retry is safe with the same `Idempotency-Key`, and with `Rpcnet-Retry-Age-Ms`.")
+        }
+        _ => ("at_most_once", "A retry is safe only after `Rpcnet-Executed: no`."),
+    }
+}
+
+fn success_response(types: &Types<'_>, kind: CallKind, result: &Shape) -> Value {
+    let result = types.shape(result);
+    if kind == CallKind::Unary {
+        return json!({ "description": "The result of the method.", "content": { "application/json": { "schema": result } } });
+    }
+
+    // Generators apply `schema` to the whole text, and validators to each event. Only an open schema is right for both.
+    let events = json!({ "schema": {}, "x-rpcnet-item": result });
+    json!({ "description": STREAM, "content": { "text/event-stream": events } })
+}
+
+fn error_response(typed_error: Option<Value>) -> Value {
+    let mut schema = json!({ "$ref": format!("#/components/schemas/{ERROR}") });
+    if let Some(error) = typed_error {
+        let error = described(error, "The error of the method. Present if `reason` is `MethodError`.");
+        schema = json!({ "allOf": [schema, { "type": "object", "properties": { "error": error } }] });
+    }
+
+    let retry_after =
+        json!({ "description": "The seconds to wait before a retry.", "schema": { "type": "integer" } });
+    json!({
+        "description": "The call failed.",
+        "headers": { "Rpcnet-Executed": { "required": true, "schema": executed_schema() }, "Retry-After": retry_after },
+        "content": { "application/json": { "schema": schema } },
+    })
+}
+
+/// `code` and `reason` are plain strings, because a generated client would reject the values of later releases.
+fn error_schema() -> Value {
+    let text = |description| json!({ "type": "string", "description": description });
+    json!({
+        "type": "object",
+        "description": "The body of each failure.",
+        "required": ["code", "reason", "executed", "message"],
+        "properties": {
+            "code": text("The class of the failure, such as `unavailable`."),
+            "reason": text("The exact cause, such as `NoWorkers`. It is `MethodError` if the method returned an error."),
+            "executed": executed_schema(),
+            "message": text("A text for people."),
+        },
+    })
+}
+
+fn executed_schema() -> Value {
+    json!({ "type": "string", "enum": ["no", "unknown", "yes"], "description": "Whether the method ran." })
+}
+
+fn headers() -> Map<String, Value> {
+    let milliseconds = |minimum: u64| json!({ "type": "integer", "format": "int64", "minimum": minimum, "maximum": MILLISECONDS_MAX });
+    let header = |name: &str, description: &str, schema: Value| {
+        let is_required = name == "Idempotency-Key";
+        let parameter = json!({ "name": name, "in": "header", "required": is_required, "description": description, "schema": schema });
+        (name.to_owned(), parameter)
+    };
+
+    Map::from_iter([
+        header("Rpcnet-Timeout-Ms", "The timeout of this attempt in milliseconds.", milliseconds(1)),
+        header(
+            "Rpcnet-Large-Integers",
+            "For JavaScript: the response has each integer beyond ±(2^53 − 1) as a decimal string, although its schema says `integer`.",
+            json!({ "type": "string", "enum": ["string"] }),
+        ),
+        header(
+            "Idempotency-Key",
+            "A new UUID for each call, and the same one for its retries.",
+            json!({ "type": "string", "pattern": "^[!#-~]+$", "not": { "pattern": PLACEHOLDER_KEYS } }),
+        ),
+        header(
+            "Rpcnet-Retry-Age-Ms",
+            "Send it only if an earlier attempt with this key may have run: the milliseconds since the first such attempt was sent.",
+            milliseconds(0),
+        ),
+    ])
 }

@@ -43,12 +43,10 @@ async fn send_head(http: &HttpServer, path: &str, headers: &str) -> String {
 async fn rejects_an_oversized_body_without_asking_for_it() {
     let (http, _) = &start(HttpServer::builder()).await;
 
-    join_all([("/api/Files/upload", 413), ("/Files/upload", 429)].map(async |(path, status)| {
-        let response = send_head(http, path, "Content-Length: 5000000\r\nExpect: 100-continue").await;
-        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
-        assert!(response.contains(SIZE_LIMIT) && response.contains("connection: close"), "{response}");
-    }))
-    .await;
+    let response =
+        send_head(http, "/api/Files/upload", "Content-Length: 5000000\r\nExpect: 100-continue").await;
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
+    assert!(response.contains(SIZE_LIMIT) && response.contains("connection: close"), "{response}");
 }
 
 #[tokio::test]
@@ -85,11 +83,9 @@ async fn limits_a_body_with_or_without_a_length_and_after_decompression() {
 async fn rejects_a_body_that_does_not_arrive() {
     let (http, _) = &start(HttpServer::builder().read_timeout(SOON)).await;
 
-    for (path, status) in [("/api/Files/upload", 408), ("/Files/upload", 504)] {
-        let response = send_head(http, path, "Content-Length: 10").await;
-        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
-        assert!(response.contains("`HttpServerBuilder::read_timeout`"), "{response}");
-    }
+    let response = send_head(http, "/api/Files/upload", "Content-Length: 10").await;
+    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+    assert!(response.contains("`HttpServerBuilder::read_timeout`"), "{response}");
 }
 
 #[tokio::test]
@@ -151,7 +147,7 @@ async fn an_access_rule_rejects_a_call_without_asking_for_its_body() {
     let server = rpcnet::Server::builder().allow("Shop/*", ["bob"]);
     let http = &TestServer::start_with(HttpServer::builder(), server).await.http;
 
-    for path in ["/api/Shop/price", "/Shop/pay"] {
+    for path in ["/api/Shop/price", "/api/Shop/pay"] {
         let response = send_head(http, path, "Content-Length: 4000000\r\nExpect: 100-continue").await;
         assert!(response.starts_with("HTTP/1.1 401") && response.contains("no identity"), "{response}");
     }
@@ -183,7 +179,6 @@ async fn decompresses_only_complete_gzip() {
 
     let members = [gzip(br#"{"text":"#), gzip(br#""abc"}"#)].concat();
     assert_eq!(upload("Content-Encoding: GZIP", &members).await.body, "3");
-    assert_eq!(request(http, "POST /Files/upload", &[JSON, GZIP], &members).await.body, "3");
 
     let body = gzip(&arguments(20));
     for invalid in [&body[..body.len() - 1], &[&body[..], b"and more bytes"].concat(), &arguments(20), b""] {

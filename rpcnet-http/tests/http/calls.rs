@@ -6,7 +6,10 @@ use rpcnet::{Server, schema::Schema};
 use rpcnet_http::HttpServer;
 use serde_json::json;
 
-use crate::test_server::{ShopClient, TestServer, call, get, request, with_tokens};
+use crate::{
+    clients::JSON,
+    test_server::{ShopClient, TestServer, call, get, request, with_tokens},
+};
 
 const ANN: &str = "Authorization: Bearer a";
 const BOB: &str = "Authorization: Bearer b";
@@ -25,12 +28,10 @@ async fn returns_results_and_errors_of_local_and_forwarded_methods() {
         );
         assert_eq!(call(http, "cost", &[], "[3]").await.body, "9");
         let failed = call(http, "price", &[], "[4000000000]").await;
-        failed
-            .assert(500, r#"{"code":"unknown","message":"too many items""#)
-            .assert(500, "rpcnet-executed: yes");
-        let error = format!(r#""debug":{{"TooHigh":{{"limit":{}}}}}"#, u128::MAX);
-        call(http, "pay", &[KEY], "[101]").await.assert(500, &error);
-        call(http, "refund", &[], "{}").await.assert(501, r#""code":"unimplemented""#);
+        failed.assert(500, r#""message":"too many items""#).assert(500, "rpcnet-executed: yes");
+        let error = format!(r#""error":{{"TooHigh":{{"limit":{}}}}}"#, u128::MAX);
+        call(http, "pay", &[KEY], "[101]").await.assert(422, &error);
+        call(http, "refund", &[], "{}").await.assert(404, r#""code":"unimplemented""#);
     }
 }
 
@@ -53,17 +54,15 @@ async fn rejects_invalid_requests_before_the_method_runs() {
             .assert(400, "invalid_argument")
             .assert(400, "rpcnet-executed: no");
     }
-    call(http, "price", &[], vec![b' '; (4 << 20) + 1]).await.assert(429, "exceeds the limit");
-    call(http, "price", &["Connect-Timeout-Ms: 1s"], "[3]").await.assert(400, "Connect-Timeout-Ms");
-    call(http, "price", &["Connect-Protocol-Version: 2"], "[3]").await.assert(400, "use 1");
-    call(http, "price", &["Content-Encoding: gzip"], "[3]").await.assert(501, "identity");
-    request(http, "POST /Shop/price", &["Content-Type: text/plain"], b"[3]")
+    call(http, "price", &[], vec![b' '; (4 << 20) + 1]).await.assert(413, "exceeds the limit");
+    call(http, "price", &["Rpcnet-Timeout-Ms: 1s"], "[3]").await.assert(400, "Rpcnet-Timeout-Ms");
+    call(http, "price", &["Content-Encoding: gzip"], "[3]").await.assert(400, "identity");
+    request(http, "POST /api/Shop/price", &["Content-Type: text/plain"], b"[3]")
         .await
         .assert(415, "application/json");
-    get(http, "/Shop/price").await.assert(405, "allow: POST");
+    get(http, "/api/Shop/price").await.assert(405, "allow: POST");
     call(http, "pay", &[], "[3]").await.assert(400, "requires the header `Idempotency-Key`");
     call(http, "pay", &["Idempotency-Key: undefined"], "[3]").await.assert(400, "placeholder");
-    call(http, "export", &[KEY], "").await.assert(400, "a retry would run it again");
 }
 
 #[tokio::test]
@@ -82,7 +81,7 @@ async fn a_repeated_key_gets_the_response_of_the_same_caller_only() {
         let receipt = pay(&[ANN, KEY]).await;
         assert_eq!(pay(&[ANN, r#"Idempotency-Key: "order-7""#]).await, receipt);
         assert_ne!(pay(&[BOB, KEY]).await, receipt);
-        call(http, "pay", &[ANN, KEY], "[6]").await.assert(400, "arguments");
+        call(http, "pay", &[ANN, KEY], "[6]").await.assert(422, "arguments");
     }
 }
 
@@ -102,7 +101,7 @@ async fn a_stream_ends_with_an_event_for_its_outcome() {
         call(http, "orders", headers, "[true]")
             .await
             .assert(200, "x-accel-buffering: no")
-            .assert(200, "event: error\ndata: {\"code\":\"canceled\"");
+            .assert(200, "event: error\ndata: {\"code\":\"cancelled\"");
     }
 }
 
@@ -111,9 +110,9 @@ async fn passes_identity_metadata_trace_and_timeout_to_the_method() {
     let http = &TestServer::start_with(with_tokens(), Server::builder()).await.http;
     assert_eq!(call(http, "context", &[BOB], "").await.json(), json!(["bob", null, null, "2"]));
     let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-    let headers = [ANN, "Tenant: acme", &format!("traceparent: {trace}"), "Connect-Timeout-Ms: 5400000"];
+    let headers = [ANN, "Tenant: acme", &format!("traceparent: {trace}"), "Rpcnet-Timeout-Ms: 5400000"];
     assert_eq!(call(http, "context", &headers, "").await.json(), json!(["ann", "acme", trace, "1"]));
-    call(http, "export", &[ANN, "Connect-Timeout-Ms: 1"], "").await.assert(504, "deadline_exceeded");
+    call(http, "export", &[ANN, "Rpcnet-Timeout-Ms: 1"], "").await.assert(504, "deadline_exceeded");
 }
 
 #[tokio::test]
@@ -121,7 +120,7 @@ async fn checks_tokens_allowed_callers_and_the_rules_of_the_server() {
     let server = Server::builder().allow("Shop/pay", ["bob"]);
     let http = &TestServer::start_with(with_tokens().allow_calls(["ann"]).unwrap(), server).await.http;
     for (path, status) in
-        [("/livez", 200), ("/readyz", 200), ("/metrics", 401), ("/events", 401), ("/openapi.json", 401)]
+        [("/livez", 200), ("/readyz", 200), ("/metrics", 401), ("/events", 401), ("/api/openapi.json", 401)]
     {
         get(http, path).await.assert(status, "");
     }
@@ -148,19 +147,33 @@ async fn a_shutdown_finishes_running_calls_and_rejects_new_ones() {
 }
 
 #[tokio::test]
-async fn openapi_describes_the_callable_methods() {
-    let document = get(&TestServer::start().await.http, "/openapi.json").await.json();
-    let pay = &document["paths"]["/Shop/pay"]["post"];
-    assert_eq!(pay["description"], "Returns the number of the receipt.");
-    assert_eq!(pay["parameters"][1]["name"], "Idempotency-Key");
-    assert_eq!(pay["requestBody"]["content"]["application/json"]["schema"]["required"], json!(["cents"]));
-    assert_eq!(
-        document["components"]["schemas"]["Shop.PayError"]["oneOf"][0]["required"],
-        json!(["TooHigh"])
-    );
-    let arguments = &document["paths"]["/Shop/price"]["post"]["requestBody"]["content"]["application/json"];
-    assert_eq!(arguments["schema"]["properties"]["count"]["maximum"], u32::MAX);
-    assert!(document["paths"]["/Shop/import"].is_null());
+async fn a_path_without_api_names_the_right_one_and_runs_nothing() {
+    let http = &TestServer::start_with(with_tokens(), Server::builder()).await.http;
+
+    // The response is the same for each client, and for methods that do not exist.
+    for (method, path) in [
+        ("POST", "/Shop/pay"),
+        ("POST", "/Shop/invented"),
+        ("POST", "/%3Cb%3E/%0A"),
+        ("GET", "/openapi.json"),
+    ] {
+        for headers in [&[JSON][..], &[JSON, ANN]] {
+            let response = request(http, &format!("{method} {path}"), headers, b"[5]").await;
+            response.assert(404, "content-type: text/plain");
+            assert_eq!(
+                response.body,
+                format!("unknown path; insert /api before {path}: {method} /api{path}\n")
+            );
+        }
+    }
+    request(http, "POST /Shop/pay", &[JSON, ANN, KEY], b"[5]")
+        .await
+        .assert(404, "it can run again under /api");
+    assert_eq!(call(http, "pay", &[ANN, "Idempotency-Key: order-8"], "[5]").await.body, "1");
+
+    let long = request(http, &format!("POST /Shop/{}", "x".repeat(5000)), &[], b"").await;
+    assert!(long.assert(404, "POST /api/Shop/x").body.len() < 600);
+    request(http, "POST /Shop/pay/more", &[], b"").await.assert(404, "POST /api/Service/method");
 }
 
 #[tokio::test]
@@ -171,6 +184,7 @@ async fn passes_headers_that_only_start_like_those_of_the_transport() {
         ("accept-language", true),
         ("cookie", false),
         ("proxy-authorization", false),
+        ("connect-tenant", false),
     ] {
         let response = call(http, "metadata", &[&format!("{name}: 7")], json!([name]).to_string()).await;
         assert_eq!(response.json(), json!(passed.then_some("7")), "{name}");

@@ -15,7 +15,7 @@ use crate::{
     test_server::{HttpResponse, connect, get, request},
 };
 
-const REQUEST: &[u8] = b"HEAD /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n";
+const REQUEST: &[u8] = b"HEAD /api/openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 async fn download(http: &HttpServer) -> HttpResponse {
     request(http, "POST /api/Files/download", &[JSON], br#"{"bytes":3}"#).await

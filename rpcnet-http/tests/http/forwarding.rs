@@ -51,7 +51,7 @@ async fn another_name_with_the_id_of_a_local_method_is_not_forwarded() {
     let http = &TestServer::start_with(with_tokens(), Server::builder()).await.http;
     call(http, "46773SPp2r6%2C%7C%7Bx%5D7U%3DS", &[ANN, "Idempotency-Key: 7"], "[5]")
         .await
-        .assert(501, "unknown method");
+        .assert(404, "unknown method");
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn a_short_timeout_is_not_a_failure_of_the_worker() {
     let (http, client) = (&server.start_gateway(HttpServer::builder()).await, cluster_client(&server));
     http.set_client(&client);
     call(http, "price", &[], "[3]").await.assert(200, "9");
-    call(http, "stall", &["Connect-Timeout-Ms: 20"], "").await.assert(504, "no response within 20ms");
+    call(http, "stall", &["Rpcnet-Timeout-Ms: 20"], "").await.assert(504, "no response within 20ms");
     assert_eq!(health_dashboard(client.registry()).workers()[0].last_error, None);
 }
 
@@ -70,7 +70,7 @@ async fn forwards_only_the_described_services() {
         .await
         .start_gateway(HttpServer::builder().forwarded_services(Schema::default()))
         .await;
-    call(http, "price", &[], "[3]").await.assert(501, "unknown method");
+    call(http, "price", &[], "[3]").await.assert(404, "unknown method");
 }
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn only_described_methods_get_their_own_histograms() {
     let http =
         &server.start_gateway(HttpServer::builder().forwarded_services(Schema::of::<ShopClient>())).await;
     for (http, method) in [(&server.http, "invented"), (http, "price")] {
-        call(http, method, &["Connect-Timeout-Ms: 0"], "").await.assert(504, "rpcnet-executed: no");
+        call(http, method, &["Rpcnet-Timeout-Ms: 0"], "").await.assert(504, "rpcnet-executed: no");
     }
     let metrics = get(http, "/metrics").await;
     metrics.assert(200, r#"{rpc_method="Shop/price",rpc_status_code="DEADLINE_EXCEEDED"} 1"#);

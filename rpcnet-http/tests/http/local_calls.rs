@@ -80,14 +80,7 @@ impl TestServer {
             Request::untyped(&format!("Jobs/{method}"), payload, CallOptions::new().timeout(60 * SECOND));
         request.streaming = matches!(method, "log" | "open");
 
-        self.handle
-            .invoke_for(
-                Peer::Socket(([192, 0, 2, 7], 80).into()),
-                None,
-                request,
-                rpcnet::workspace::AttemptTerms::default(),
-            )
-            .await
+        self.handle.invoke_for(Peer::Socket(([192, 0, 2, 7], 80).into()), None, request).await
     }
 
     async fn failure(&self, method: &str, json: &str) -> (Reason, Executed) {

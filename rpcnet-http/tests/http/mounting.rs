@@ -49,7 +49,7 @@ async fn serves_all_paths_under_any_prefix() {
         for (method, path, status, text) in [
             ("POST", "/api/Files/owner", 200, "ann"),
             ("POST", "/api/Files/missing", 404, "UnknownMethod"),
-            ("POST", "/Files/missing", 501, "unimplemented"),
+            ("POST", "/Files/owner", 404, "insert /api before /Files/owner"),
             ("GET", "/readyz", 200, "ok"),
             ("GET", "/metrics", 200, "rpc_ready"),
             ("GET", "/", 200, "EventSource"),
@@ -69,6 +69,24 @@ async fn serves_all_paths_under_any_prefix() {
             client.start(request(&format!("GET {prefix}/events"), &[TOKEN], "")).await.await.unwrap();
         let first = Body::new(events.into_body()).into_data_stream().next().await.unwrap().unwrap();
         assert!(first.starts_with(b"data: {"));
+    }
+}
+
+#[tokio::test]
+async fn the_application_keeps_its_own_routes_and_fallback() {
+    let http = HttpServer::builder().allow_anonymous().build().await.unwrap();
+    files::serve(&http).await;
+    let own =
+        Router::new().route("/Files/owner", axum::routing::post("own")).route("/openapi.json", get("own"));
+
+    let around = own.clone().fallback_service(http.service());
+    let beside = own.nest_service("/rpc", http.service()).fallback("own fallback");
+    for (app, status, text) in [(around, 404, "POST /api/Files/upload"), (beside, 200, "own fallback")] {
+        let mut client = connect(serve(app, false).await).await;
+        for line in ["POST /Files/owner", "GET /openapi.json"] {
+            assert_eq!(client.send(request(line, &[JSON], "")).await.body, "own");
+        }
+        client.send(request("POST /Files/upload", &[JSON], "")).await.assert(status, text);
     }
 }
 

@@ -41,7 +41,7 @@ async fn asks_clients_to_reconnect_while_the_node_drains() {
     let TestServer { http, node, .. } = &TestServer::start().await;
     let mut connection = BufReader::new(connect(http).await);
     for is_draining in [false, true] {
-        connection.write_all(b"HEAD /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        connection.write_all(b"HEAD /api/openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
         let mut head = String::new();
         while connection.read_line(&mut head).await.unwrap() > "\r\n".len() {}
         assert_eq!(head.contains("connection: close"), is_draining, "{head}");
@@ -130,7 +130,7 @@ async fn the_metrics_and_the_page_name_an_ejected_worker_with_its_method_and_err
     let update = first_update(for_clients, &["Authorization: Bearer a"]).await;
     assert!(update.contains("thumbnail: APP_ERROR") && !update.contains("disk full"), "{update}");
     let ann = ["Authorization: Bearer a", "Content-Type: application/json"];
-    request(for_clients, "POST /rpcnet/client", &ann, b"").await.assert(403, "allow_monitoring");
+    request(for_clients, "POST /api/rpcnet/client", &ann, b"").await.assert(403, "allow_monitoring");
 
     let for_operators = &with_tokens().allow_monitoring(["ann"]).unwrap().bind(ANY_PORT).await.unwrap();
     for_operators.set_client(&client);
@@ -143,7 +143,7 @@ async fn a_token_can_be_limited_to_calls() {
     let TestServer { http, .. } = &TestServer::start_with(settings, Server::builder()).await;
     let bob = ["Authorization: Bearer b", "Content-Type: application/json"];
 
-    let reports = ["POST /rpcnet/client", "POST /api/rpcnet/members", "POST /RegistryFeed/follow"];
+    let reports = ["POST /api/rpcnet/client", "POST /api/rpcnet/members", "POST /api/RegistryFeed/follow"];
     for line in ["GET /", "GET /events", "GET /metrics"].into_iter().chain(reports) {
         request(http, line, &bob, b"").await.assert(403, "allow_monitoring");
     }

@@ -247,7 +247,6 @@ async fn rejects_an_unknown_argument_with_the_nearest_name_in_any_order() {
 
     assert_eq!(ports.post("/api/Values/delete", &[], r#"{"dry_run":true,"id":1}"#).await.body, "true");
     assert_eq!(ports.post("/api/Values/delete", &[], r#"{"id":1}"#).await.body, "null");
-    assert_eq!(ports.post("/Values/delete", &[], r#"{"dryRun":true,"id":1}"#).await.body, "null");
 }
 
 #[tokio::test]
@@ -423,7 +422,6 @@ async fn values_and_raw_values_pass_unchanged() {
 
     let raw = r#"{"b": 1.10, "$some": [100000000000000000000000000000000000000001]}"#;
     assert_eq!(ports.call("raw", raw).await.body, format!("[{raw}]"));
-    assert_eq!(ports.post("/Values/raw", &[], &format!("[{raw}]")).await.body, format!("[{raw}]"));
 }
 
 #[tokio::test]
@@ -458,7 +456,10 @@ async fn a_value_with_nested_keys_of_raw_values_is_rejected() {
 
     for (method, value) in [("any", &deep), ("event", &scored)] {
         ports.call(method, value).await.assert(400, "RawValue");
-        ports.post(&format!("/Values/{method}"), &[], &format!("[{value}]")).await.assert(400, "RawValue");
+        ports
+            .post(&format!("/api/Values/{method}"), &[], &format!("[{value}]"))
+            .await
+            .assert(400, "RawValue");
     }
 }
 

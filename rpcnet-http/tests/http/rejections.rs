@@ -30,7 +30,7 @@ async fn each_rejection_is_counted_by_its_status() {
         ("POST /api/Shop/price", &[ANN, JSON][..], &b"{"[..], 400),
         ("POST /api/Shop/price", &[JSON], b"{}", 401),
         ("GET /metrics", &[], b"", 401),
-        ("POST /Shop/price", &["Authorization: Bearer b", JSON], b"[1]", 403),
+        ("POST /api/Shop/price", &["Authorization: Bearer b", JSON], b"[1]", 403),
         ("POST /api/Shop/invented", &[ANN, JSON], b"{}", 404),
         ("GET /invented", &[], b"", 404),
         ("GET /api/Shop/price", &[ANN], b"", 405),
@@ -74,7 +74,7 @@ async fn health_checks_and_calls_that_have_run_are_not_rejections() {
 
     let http = &TestServer::start().await.http;
     request(http, "POST /api/Shop/pay", &[JSON, "Idempotency-Key: 7"], b"[101]").await.assert(422, "TooHigh");
-    request(http, "POST /Shop/price", &[JSON], b"[4000000000]").await.assert(500, "too many items");
+    request(http, "POST /api/Shop/price", &[JSON], b"[4000000000]").await.assert(500, "too many items");
     request(http, "POST /api/Shop/stall", &[JSON, "Rpcnet-Timeout-Ms: 1"], b"{}").await.assert(504, "");
     assert_eq!(rejections(http).await, []);
 }

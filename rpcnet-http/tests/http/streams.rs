@@ -55,16 +55,16 @@ async fn read_until(events: &mut BodyDataStream, expected: &str) {
     }
 }
 
-/// Checks both kinds of paths and both versions of HTTP, with and without gzip.
+/// Checks both versions of HTTP, with and without gzip.
 async fn assert_delivers_single_items(address: SocketAddr, prefix: &str, senders: &mut Senders) {
-    let paths = ["/Logs/follow", "/api/Logs/follow"];
     let encodings = ["Accept-Encoding: identity", "Accept-Encoding: gzip"];
 
     for version in VERSIONS {
-        for (path, encoding) in paths.into_iter().flat_map(|path| encodings.map(|name| (path, name))) {
+        for encoding in encodings {
             let mut client = Client::over(TcpStream::connect(address).await.unwrap(), version).await;
             let headers = [JSON, "Accept: text/event-stream", encoding];
-            let response = client.start(request(&format!("POST {prefix}{path}"), &headers, "")).await;
+            let response =
+                client.start(request(&format!("POST {prefix}/api/Logs/follow"), &headers, "")).await;
 
             let response = response.await.unwrap();
             assert_eq!(response.status(), 200);
@@ -77,7 +77,7 @@ async fn assert_delivers_single_items(address: SocketAddr, prefix: &str, senders
                 sender.send(line).await.unwrap();
 
                 let arrival = timeout(TEST_TIMEOUT, read_until(&mut events, &event)).await;
-                assert!(arrival.is_ok(), "the item was held back: {version:?}, {path}, {encoding}");
+                assert!(arrival.is_ok(), "the item was held back: {version:?}, {encoding}");
             }
 
             sender.finish();

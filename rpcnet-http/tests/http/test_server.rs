@@ -208,7 +208,7 @@ pub(crate) async fn call(
 ) -> HttpResponse {
     request(
         http,
-        &format!("POST /Shop/{method}"),
+        &format!("POST /api/Shop/{method}"),
         &[headers, &["Content-Type: application/json"]].concat(),
         body.as_ref(),
     )

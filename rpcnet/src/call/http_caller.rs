@@ -1,7 +1,7 @@
 //! The HTTP client for which a node sends a keyed or routed call.
 //!
-//! It travels as metadata, and counts only with a mark in the head of the call. Any RPC client can send the metadata to a server of
-//! release 0.2.0, whose handler may pass it on with the identity of that server. No handler can pass the mark on.
+//! It travels as metadata, and counts only with a mark in the head of the call. A handler can copy the input of any client into the
+//! metadata of a call that has the identity of its server. No handler can pass the mark on.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl KeyRoute {
 }
 
 impl HttpCaller {
-    /// The HTTP ports of all releases drop headers with the prefix `proxy-`, so an HTTP client cannot set this metadata.
+    /// The HTTP port drops headers with the prefix `proxy-`, so an HTTP client cannot set this metadata.
     pub const METADATA_NAME: &str = "proxy-rpcnet-caller";
 
     /// Adds the caller to the metadata of a call, and marks the head of the call.

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     base::Status,
-    call::{AttemptTerms, Context, Request, Response},
+    call::{Context, Request, Response},
     client::channel::Channel,
     descriptor::ServiceVersion,
     idempotency::KeyedCallMonitor,
@@ -140,12 +140,11 @@ impl ServerHandle {
         peer: Peer,
         identity: Option<Identity>,
         request: Request,
-        terms: AttemptTerms,
     ) -> Result<Response, Status> {
         let calls = self.channel.local_calls.get().ok_or_else(not_serving)?;
         let is_listening = || self.channel.local_connections.get().is_some_and(|server| !server.is_closed());
 
-        calls.invoke(peer, identity, request, terms, is_listening).await
+        calls.invoke(peer, identity, request, is_listening).await
     }
 
     /// Calls the server for its own process, also during a drain, so that its accepted calls can finish. For `rpcnet-cluster`.

@@ -454,10 +454,10 @@ class StreamRules(Scenario):
         self.check([node], TOKENS, {"items": [2], "reason": "Unauthenticated", "executed": "yes"})
 
     def test_does_not_continue_on_a_node_that_ignores_the_position(self):
-        first, old = self.node(events("data: 2\n\n" + HANDOVER, ACCEPTED)), self.node(events("data: 2\n\n" + END))
-        nodes = [first, old, self.node(events("data: 4\n\n" + END, ACCEPTED))]
+        first, ignoring = self.node(events("data: 2\n\n" + HANDOVER, ACCEPTED)), self.node(events("data: 2\n\n" + END))
+        nodes = [first, ignoring, self.node(events("data: 4\n\n" + END, ACCEPTED))]
         self.check(nodes, TOKENS, {"items": [2, 4], "error": "absent"})
-        self.assertEqual(len(old.requests), 1)
+        self.assertEqual(len(ignoring.requests), 1)
 
     def test_leaves_a_silent_node(self):
         nodes = [self.node(steps(events("data: 2\n\n", ACCEPTED), hang)), self.node(events("data: 4\n\n" + END, ACCEPTED))]

@@ -40,16 +40,15 @@ class Defaults(unittest.TestCase):
         wait_for("the worker", lambda: curl("localhost:9090/readyz").status == 200)
 
     def call(self, method, body, *options):
-        return curl(*JSON, "-d", body, *options, f"localhost:9090/Compute/{method}")
+        return curl(*JSON, "-d", body, *options, f"localhost:9090/api/Compute/{method}")
 
     def assert_error(self, response, status, code):
         self.assertEqual((response.status, response.headers["Content-Type"]), (status, "application/json"), response.body)
         self.assertEqual(json.loads(response.body)["code"], code)
 
     def test_calls_a_unary_method(self):
-        for options in [[], ["-H", "Connect-Protocol-Version: 1"]]:
-            status, headers, body = self.call("square", '{"n":3}', *options)
-            self.assertEqual((status, headers["Content-Type"], body), (200, "application/json", "9"))
+        status, headers, body = self.call("square", '{"n":3}')
+        self.assertEqual((status, headers["Content-Type"], body), (200, "application/json", "9"))
 
     def test_receives_a_stream_as_events(self):
         status, headers, body = self.call("squares", '{"n":3}', "-N")
@@ -57,17 +56,17 @@ class Defaults(unittest.TestCase):
         self.assertEqual(body, "data: 1\n\ndata: 4\n\ndata: 9\n\nevent: end\ndata: {}\n\n")
 
     def test_rejects_an_unknown_method(self):
-        self.assert_error(self.call("cube", "{}"), 501, "unimplemented")
+        self.assert_error(self.call("cube", "{}"), 404, "unimplemented")
 
     def test_rejects_invalid_json_and_arguments(self):
         for body in ['{"n":', '{"n":"three"}', "{}"]:
             self.assert_error(self.call("square", body), 400, "invalid_argument")
 
     def test_rejects_other_content_types(self):
-        self.assertEqual(curl("-d", '{"n":3}', "localhost:9090/Compute/square").status, 415)
+        self.assertEqual(curl("-d", '{"n":3}', "localhost:9090/api/Compute/square").status, 415)
 
     def test_applies_the_timeout_of_the_client(self):
-        self.assert_error(self.call("run_job", "[60000]", "-H", "Connect-Timeout-Ms: 100"), 504, "deadline_exceeded")
+        self.assert_error(self.call("run_job", "[60000]", "-H", "Rpcnet-Timeout-Ms: 100"), 504, "deadline_exceeded")
 
     def test_returns_the_first_response_for_a_repeated_idempotency_key(self):
         first, other, retry = [self.call("create_job", "{}", "-H", f"Idempotency-Key: {key}") for key in "aba"]
@@ -76,9 +75,9 @@ class Defaults(unittest.TestCase):
         self.assertNotEqual(other.body, first.body)
 
     def test_serves_a_valid_openapi_document(self):
-        document = json.loads(curl("localhost:9090/openapi.json").body)
+        document = json.loads(curl("localhost:9090/api/openapi.json").body)
         OpenAPIV31SpecValidator(document).validate()
-        self.assertEqual(set(document["paths"]), {f"/Compute/{name}" for name in ["square", "squares", "create_job", "run_job"]})
+        self.assertEqual(set(document["paths"]), {f"/api/Compute/{name}" for name in ["square", "squares", "create_job", "run_job"]})
 
 
 class Https(unittest.TestCase):
@@ -94,9 +93,9 @@ class Https(unittest.TestCase):
     def assert_access(self, options, *, health, monitoring, calls):
         for path in ["/livez", "/readyz"]:
             self.assertEqual(self.request(path, *options).status, health, path)
-        for path in ["/", "/metrics", "/openapi.json"]:
+        for path in ["/", "/metrics", "/api/openapi.json"]:
             self.assertEqual(self.request(path, *options).status, monitoring, path)
-        self.assertEqual(self.request("/Compute/square", *JSON, "-d", '{"n":3}', *options).status, calls)
+        self.assertEqual(self.request("/api/Compute/square", *JSON, "-d", '{"n":3}', *options).status, calls)
 
     def test_a_client_without_valid_credentials_gets_only_the_health_checks(self):
         for options in [[], ["--oauth2-bearer", "wrong"]]:
@@ -114,5 +113,5 @@ class Https(unittest.TestCase):
         self.assert_access(certificate(RUN / "other/client"), health=0, monitoring=0, calls=0)
 
     def test_serves_a_valid_openapi_document(self):
-        for path in ["/openapi.json", "/api/openapi.json"]:
-            OpenAPIV31SpecValidator(json.loads(self.request(path, "--oauth2-bearer", self.token).body)).validate()
+        document = json.loads(self.request("/api/openapi.json", "--oauth2-bearer", self.token).body)
+        OpenAPIV31SpecValidator(document).validate()

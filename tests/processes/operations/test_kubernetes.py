@@ -69,7 +69,7 @@ class RollingRestart(unittest.TestCase):
             with contextlib.closing(pod.connect(HTTP_SERVICE["spec"]["ports"][0]["targetPort"])) as connection:
                 try:
                     while not self.stop.wait(0.02):
-                        connection.request("POST", "/Compute/run_job", f"[{millis}]", {"Content-Type": "application/json"})
+                        connection.request("POST", "/api/Compute/run_job", f"[{millis}]", {"Content-Type": "application/json"})
                         response = connection.getresponse()
                         body = response.read()
                         results.append("ok" if response.status == 200 else f"{pod.name}: {response.status} {body}")

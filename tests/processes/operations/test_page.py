@@ -83,10 +83,9 @@ class ChainOfServices(PageTest):
         expect(self.page.locator('#workers [data-name="currency-1"]')).to_contain_text(re.compile("see problem above.*in rotation"))
         self.check_layouts("chain")
 
-        for prefix in ["", "api/"]:
-            response = self.page.request.post(f"{url}{prefix}Web/order", data="{}", headers={"content-type": "application/json"})
-            self.assertIn("connection refused", response.text())
-            self.assertNotIn("currency", f"{response.headers}{response.text()}".lower())
+        response = self.page.request.post(f"{url}api/Web/order", data="{}", headers={"content-type": "application/json"})
+        self.assertIn("connection refused", response.text())
+        self.assertNotIn("currency", f"{response.headers}{response.text()}".lower())
 
 
 class LivePage(PageTest):

@@ -320,10 +320,10 @@ async fn a_gateway_names_its_spans_only_after_methods_that_have_run() {
     let http = HttpServer::bind("127.0.0.1:0").await.unwrap();
     http.set_client(&client);
 
-    for (method, millis, status) in [("find", 60_000, 200), ("invented", 60_000, 501), ("late", 0, 504)] {
+    for (method, millis, status) in [("find", 60_000, 200), ("invented", 60_000, 404), ("late", 0, 504)] {
         let request = format!(
-            "POST /Search/{method} HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-             Connect-Timeout-Ms: {millis}\r\ntraceparent: {}\r\ntracestate: rojo=1\r\n\r\n",
+            "POST /api/Search/{method} HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+             Rpcnet-Timeout-Ms: {millis}\r\ntraceparent: {}\r\ntracestate: rojo=1\r\n\r\n",
             test.parent
         );
         let mut stream = tokio::net::TcpStream::connect(http.local_addr().to_string()).await.unwrap();

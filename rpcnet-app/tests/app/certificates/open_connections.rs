@@ -172,7 +172,7 @@ async fn a_revocation_ends_the_requests_and_event_streams_of_an_https_client() {
     sleep(SECOND).await;
 
     // The start of a second request keeps the server from reading.
-    let follow = "POST /Ledger/follow HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n[]GET";
+    let follow = "POST /api/Ledger/follow HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n[]GET";
     let ends_within = async |limit, process, request| {
         let mut stream = https(&site, process, request).await.unwrap();
         timeout(limit, stream.read_to_end(&mut Vec::new())).await.is_ok()

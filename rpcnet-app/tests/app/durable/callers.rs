@@ -5,7 +5,7 @@ use rpcnet::{
     layer::AuthorizeLayer,
     store::RedbStore,
     transport::Peer,
-    workspace::{AttemptTerms, HttpCaller, KeyRoute},
+    workspace::{HttpCaller, KeyRoute},
 };
 
 use super::*;
@@ -93,7 +93,7 @@ async fn each_run_has_the_same_identity_and_trace_and_none_has_metadata() {
             request.request_id = Some(ID);
 
             let peer = Peer::Process { pid: None, uid: None };
-            handle.invoke_for(peer, Some(Identity::new(sender)), request, AttemptTerms::default())
+            handle.invoke_for(peer, Some(Identity::new(sender)), request)
         };
         assert_eq!(place().await.unwrap_err().reason(), Reason::StepIncomplete);
         sleep(MINUTE).await;

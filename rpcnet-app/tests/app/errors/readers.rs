@@ -68,7 +68,8 @@ async fn with_tls_only_a_rule_that_names_the_reports_gives_their_texts() {
         let gateway = rpcnet_http::HttpServer::builder().allow_anonymous().bind(ANY_PORT).await.unwrap();
         gateway.set_client(&client);
         let asking = "proxy-rpcnet-error-texts: 1\r\n";
-        let report = http_with(&gateway.local_addr().to_string(), "POST /rpcnet/status\nnull", asking).await;
+        let report =
+            http_with(&gateway.local_addr().to_string(), "POST /api/rpcnet/status\nnull", asking).await;
         assert!(report.contains("Credit/grant") && !report.contains(TEXT), "{report}");
     }
 }

@@ -55,6 +55,20 @@ async fn each_caller_has_one_record_on_all_routes() {
 }
 
 #[tokio::test]
+async fn the_uuid_of_a_named_client_is_another_request_than_its_rpc_call() {
+    let mut cluster = TestCluster::default();
+    let worker = cluster.worker(with_tokens(), Server::builder()).await;
+    let channel = worker
+        .handle
+        .channel_for(rpcnet::transport::Peer::Process { pid: None, uid: None }, Some(Identity::new("ann")));
+    let (bank, id) = (BankClient::new(channel.unwrap()), Uuid::new_v4());
+
+    assert_eq!(bank.pay(id, 5).await.unwrap().0, 1);
+    assert_eq!(pay(&worker.http, id, &[ANN]).await.json()[0], 2);
+    assert_eq!(bank.pay(id, 5).await.unwrap().0, 1);
+}
+
+#[tokio::test]
 async fn access_rules_and_the_handler_see_the_http_client() {
     let mut cluster = TestCluster::default();
     let only_ann = || Server::builder().allow("Bank/pay", ["ann"]);
@@ -112,7 +126,7 @@ async fn a_caller_in_the_metadata_of_a_trusted_node_counts_only_with_the_mark() 
     let marked = bank.with(with_marked_caller("ann", CallOptions::new()));
     assert_eq!(marked.pay(id, 5).await.unwrap(), (1, Some("ann".to_owned()), String::new()));
 
-    // A handler of release `92f950c` sends these if it passes its metadata on. They get neither Ann's identity nor her record.
+    // A handler can copy these from the input of its client. They get neither Ann's identity nor her record.
     for caller in ["worker ann", "gateway ann", "gateway-with-token ann", "worker", "other ann"] {
         let receipt = bank.with(with_metadata(HttpCaller::METADATA_NAME, caller)).pay(id, 5).await.unwrap();
         assert_eq!(receipt, (2, Some("spiffe://prod/bank".to_owned()), String::new()), "{caller}");
@@ -237,55 +251,4 @@ async fn a_gateway_with_a_token_needs_the_trust_of_the_workers() {
 async fn an_invalid_pattern_of_a_gateway_fails_the_start() {
     let error = Server::builder().trust_gateways(["a*b*"]).bind(ANY_PORT).await.unwrap_err();
     assert!(error.to_string().contains("trust_gateways"), "{error}");
-}
-
-async fn pay_without_api(port: &HttpServer, key: usize, headers: &[&str]) -> serde_json::Value {
-    let key = format!("Idempotency-Key: {key}");
-    let headers = [headers, &[JSON, &key]].concat();
-    request(port, "POST /Bank/pay", &headers, b"[5]").await.assert(200, "").json()
-}
-
-#[tokio::test]
-async fn each_caller_has_one_record_at_all_workers_without_api() {
-    let mut cluster = TestCluster::default();
-    let first = cluster.worker(with_tokens().allow_anonymous(), Server::builder()).await;
-    let second = cluster.worker(with_tokens().allow_anonymous(), Server::builder()).await;
-
-    for key in 0..KEY_COUNT {
-        for (headers, name) in [(&[ANN][..], json!("ann")), (&[BOB], json!("bob")), (&[], json!(null))] {
-            let next_receipt = json!(cluster.payments() + 1);
-            for port in [&first.http, &second.http] {
-                let receipt = pay_without_api(port, key, headers).await;
-                assert_eq!((&receipt[0], &receipt[1]), (&next_receipt, &name));
-            }
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_call_without_api_runs_where_it_arrives_if_the_worker_of_its_key_does_not_trust_the_node() {
-    let authority = CertificateAuthority::new().unwrap();
-    let mut cluster = TestCluster::default();
-    let mut workers = Vec::new();
-    for name in ["bank/1", "bank/2"] {
-        let tls = mutual_tls(&authority, name);
-        cluster.tls = Some(tls.clone());
-        workers.push(cluster.worker(with_tokens().allow_anonymous(), Server::builder().transport(tls)).await);
-    }
-
-    let mut receipts = Vec::new();
-    for key in 0..KEY_COUNT {
-        for headers in [&[ANN][..], &[]] {
-            let receipt = pay_without_api(&workers[0].http, key, headers).await;
-            assert_eq!(pay_without_api(&workers[0].http, key, headers).await, receipt);
-            receipts.push((key, headers, receipt));
-        }
-    }
-
-    // No worker refuses the repeats now. A token needs no trust, so some of its records end with the second worker.
-    let _ = workers[1].handle.drain(std::time::Duration::ZERO).await;
-    for (key, headers, receipt) in receipts.into_iter().filter(|(_, headers, _)| headers.is_empty()) {
-        assert_eq!(pay_without_api(&workers[0].http, key, headers).await, receipt);
-    }
-    assert_eq!(cluster.payments(), 2 * KEY_COUNT);
 }

@@ -15,8 +15,6 @@ use crate::codec::{
 /// The form of the JSON in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Output {
-    /// [`Codec::Json`](crate::Codec::Json), but a `RawValue` is its content.
-    Tagged,
     /// Plain JSON.
     Plain,
     /// Plain JSON with strings for the integers that JavaScript would round.
@@ -31,7 +29,6 @@ impl Output {
     /// Returns an error if the text needs a conversion and is not valid.
     pub fn convert(self, text: &str) -> Result<Cow<'_, str>> {
         let needs_conversion = match self {
-            Self::Tagged => text.contains(RAW_TAG),
             Self::Plain => text.contains(r#"{"$"#),
             Self::LargeIntegerStrings => true,
         };
@@ -102,8 +99,6 @@ impl Converter<'_> {
     fn tagged_value(&mut self, depth: usize) -> Result<bool> {
         if let Some(json) = self.take_raw_value() {
             self.text += &json;
-        } else if self.output == Output::Tagged {
-            return Ok(false);
         } else if self.cursor.take_tag(SOME_TAG) || self.cursor.take_tag(BYTES_TAG) {
             self.value(depth + 1)?;
         } else if self.cursor.take_tag(FLOAT_TAG) {

@@ -70,7 +70,6 @@ impl LocalCalls {
         peer: Peer,
         identity: Option<Identity>,
         request: Request,
-        terms: AttemptTerms,
         accepts_replays: impl FnOnce() -> bool,
     ) -> Result<Response, Status> {
         // The call counts as running before the check, so that a drain which starts in between waits for it.
@@ -80,7 +79,7 @@ impl LocalCalls {
         let dispatcher = self.dispatcher.upgrade().filter(|_| is_accepted).ok_or_else(not_serving)?;
 
         let peer = PeerInfo { is_replay_only, ..self.peer_info(peer, identity) };
-        self.run(dispatcher, peer, request, terms, is_stopped).await
+        self.run(dispatcher, peer, request, is_stopped).await
     }
 
     /// Runs a call of a client in this process, until the server has stopped.
@@ -95,8 +94,7 @@ impl LocalCalls {
             self.dispatcher.upgrade().filter(|_| !*is_stopped.borrow()).ok_or_else(not_serving)?;
 
         request.adapt_to(&dispatcher.methods, AttemptTerms::default())?;
-        self.run(dispatcher, self.peer_info(peer, identity), request, AttemptTerms::default(), is_stopped)
-            .await
+        self.run(dispatcher, self.peer_info(peer, identity), request, is_stopped).await
     }
 
     fn peer_info(&self, peer: Peer, identity: Option<Identity>) -> PeerInfo {
@@ -114,12 +112,11 @@ impl LocalCalls {
         dispatcher: Arc<RequestDispatcher>,
         peer: PeerInfo,
         request: Request,
-        terms: AttemptTerms,
         is_stopped: watch::Receiver<bool>,
     ) -> Result<Response, Status> {
         let now = peer.accepted_at.map_or_else(Instant::now, Instant::from_std);
         let name = request.name.clone();
-        let call = self.receive(&dispatcher, Arc::new(peer), request, terms, now, is_stopped);
+        let call = self.receive(&dispatcher, Arc::new(peer), request, now, is_stopped);
         let call = call.map_err(|status| status.with_context(&name))?;
 
         let result = call.run(dispatcher, now).await.or_else(Failure::into_result).and_then(limit_response);
@@ -132,7 +129,6 @@ impl LocalCalls {
         dispatcher: &RequestDispatcher,
         peer: Arc<PeerInfo>,
         request: Request,
-        terms: AttemptTerms,
         now: Instant,
         is_stopped: watch::Receiver<bool>,
     ) -> Result<LocalCall, Status> {
@@ -142,7 +138,7 @@ impl LocalCalls {
         let prior =
             StepCall::attempts_to_cover(&request, PriorAttempt::merge(declared, request.prior_attempt));
         let retry = request.request_id.and_then(|_| build_retry_head(prior, now));
-        let mut head = CallHead { retry, ..request.head(None, terms) };
+        let mut head = CallHead { retry, ..request.head(None, AttemptTerms::default()) };
 
         check_arguments_len(request.arguments_len(), &dispatcher.limits)?;
         let memory = self.memory.reserve_call(&head, head.encoded_len(), request.arguments_len(), true)?;

@@ -225,11 +225,15 @@ async fn invoke(server: ServerHandle, call: Call, faults: Vec<Fault>) -> Result<
     request.streaming = has(OtherVersion);
     request.request_id = if has(NeedlessRequestId) { Some(REQUEST_ID) } else { call.request_id };
 
-    let terms = call.step.map(|step| AttemptTerms::from(Handover { turn: 1, step })).unwrap_or_default();
     let peer = Peer::Process { pid: None, uid: None };
-    let response = match call.sender {
-        Sender::RemoteGateway => server.channel_for(peer, sender).unwrap().invoke(request).await,
-        _ => server.invoke_for(peer, sender, request, terms).await,
+    let response = match (call.sender, call.step) {
+        (_, Some(step)) => {
+            let terms = AttemptTerms::from(Handover { turn: 1, step });
+            let reply = server.channel_for(peer, sender).unwrap().invoke_attempt(request, terms).await;
+            Ok(reply.map_err(|failure| failure.status)?.response)
+        }
+        (Sender::RemoteGateway, None) => server.channel_for(peer, sender).unwrap().invoke(request).await,
+        (_, None) => server.invoke_for(peer, sender, request).await,
     };
     Ok(response?.payload)
 }

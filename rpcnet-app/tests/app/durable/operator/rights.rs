@@ -106,11 +106,12 @@ async fn a_loopback_port_needs_no_rule_but_a_gateway_gives_no_right() {
 
     let marked = "proxy-rpcnet-operator: 1\r\n";
     let cancel = format!(r#"{{"scope":{{"methods":"*"}},"id":"{ID}","action":"cancel"}}"#);
-    let changed = http_with(address, &format!("POST /rpcnet/change_request\n{cancel}"), marked).await;
+    let changed = http_with(address, &format!("POST /api/rpcnet/change_request\n{cancel}"), marked).await;
     assert_contains(changed, &["403", "not over HTTP"]);
 
-    let show =
-        format!("POST /rpcnet/requests\n{{\"show\":{{\"scope\":{{\"methods\":\"*\"}},\"id\":\"{ID}\"}}}}");
+    let show = format!(
+        "POST /api/rpcnet/requests\n{{\"show\":{{\"scope\":{{\"methods\":\"*\"}},\"id\":\"{ID}\"}}}}"
+    );
     assert_contains(http_with(address, &show, marked).await, &["Checkout/place", r#""arguments":null"#]);
 
     let garbage = channel.call("rpcnet/requests", Codec::Json.encode(&"all").unwrap()).await;
