@@ -492,8 +492,10 @@ async fn a_worker_whose_certificate_is_only_for_servers_serves_and_warns() {
     inventory.reserve(Uuid::new_v4()).await.unwrap();
 
     let header = format!("Idempotency-Key: {}\r\n", Uuid::new_v4());
-    let reserve = || secrets.https(&http, Some("clients"), RESERVE, &header);
-    let first = reserve().await;
-    assert!(first.starts_with("200"), "{first}");
-    assert_eq!(reserve().await.lines().last(), first.lines().last());
+    let keyed = secrets.https(&http, Some("clients"), RESERVE, &header).await;
+    assert_contains(keyed, &["503", "rpcnet-executed: no", "UnsupportedCertificate"]);
+    assert_contains(
+        secrets.https(&http, Some("clients"), "POST /api/Inventory/count", "").await,
+        &["200 OK"],
+    );
 }
