@@ -225,7 +225,7 @@ impl RecordStore for TestStore {
         "test"
     }
 
-    fn may_have_legacy_records(&self) -> bool {
+    fn may_have_former_records(&self) -> bool {
         false
     }
 }

@@ -354,7 +354,7 @@ impl RecordStore for PostgresStore {
         "postgres"
     }
 
-    fn may_have_legacy_records(&self) -> bool {
+    fn may_have_former_records(&self) -> bool {
         false
     }
 }

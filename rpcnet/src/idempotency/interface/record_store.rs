@@ -161,7 +161,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
 
     /// Returns whether release 0.1 can have written to the store. The server then also looks for records in its form.
     #[doc(hidden)]
-    fn may_have_legacy_records(&self) -> bool {
+    fn may_have_former_records(&self) -> bool {
         true
     }
 }
@@ -229,7 +229,7 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
         (**self).kind()
     }
 
-    fn may_have_legacy_records(&self) -> bool {
-        (**self).may_have_legacy_records()
+    fn may_have_former_records(&self) -> bool {
+        (**self).may_have_former_records()
     }
 }

@@ -2,7 +2,7 @@
 
 mod begin;
 mod call;
-mod compat;
+mod former_records;
 mod held_claim;
 mod lease;
 mod monitor;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{
     call::{MovedRequest, SharedResult},
-    compat::{self, LegacyLookup},
+    former_records::{self, FormerRecordReader},
     lease::ExecutionLease,
     statuses::{self, StillOpen},
     value_forms::ValueForms,
@@ -31,7 +31,7 @@ const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct PendingClaim {
     lease: ExecutionLease,
     claim: Claim,
-    legacy: Option<LegacyLookup>,
+    reader: Option<FormerRecordReader>,
     forms: Option<ValueForms>,
     moved: Option<MovedRequest>,
     /// The setting of the method.
@@ -59,7 +59,7 @@ impl PendingClaim {
         may_rerun: bool,
         is_retry: bool,
     ) -> Self {
-        Self { lease, claim, legacy: None, forms: None, moved, may_rerun, is_retry, claimant: None }
+        Self { lease, claim, reader: None, forms: None, moved, may_rerun, is_retry, claimant: None }
     }
 
     /// Makes this the claim of a durable request.
@@ -68,8 +68,8 @@ impl PendingClaim {
         self.claim.is_durable = true;
     }
 
-    /// Extends the look-up to the records of earlier releases. `message` contains the arguments of the call.
-    pub(crate) fn include_legacy_records(
+    /// Extends the look-up to the records that earlier releases have stored. `message` contains the arguments of the call.
+    pub(crate) fn include_former_records(
         &mut self,
         key: RequestKey<'_>,
         connection_identity: Option<&Identity>,
@@ -77,15 +77,15 @@ impl PendingClaim {
         message: &Bytes,
     ) {
         self.forms = Some(ValueForms::new(&method.arguments, message.clone()));
-        if self.lease.records.store.as_ref().is_some_and(|store| !store.may_have_legacy_records()) {
+        if self.lease.records.store.as_ref().is_some_and(|store| !store.may_have_former_records()) {
             return;
         }
 
         self.claim.former_records =
-            compat::former_records(self.claim.secret, key, method, connection_identity);
+            former_records::record_ids(self.claim.secret, key, method, connection_identity);
 
         let has_same_identity = key.caller == connection_identity;
-        self.legacy = Some(LegacyLookup { method, message: message.clone(), has_same_identity });
+        self.reader = Some(FormerRecordReader { method, message: message.clone(), has_same_identity });
     }
 
     /// Claims the request in the store. Returns the right to run it, or else the result of the call.
@@ -101,7 +101,7 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, legacy, mut forms, mut moved, may_rerun, is_retry, claimant } = self;
+        let Self { lease, mut claim, reader, mut forms, mut moved, may_rerun, is_retry, claimant } = self;
         let (mut expired_at, mut has_record) = (None, false);
 
         // No attempt need have followed the query that has left a note, and the journal of a step has all its attempts. The note would
@@ -117,8 +117,8 @@ impl PendingClaim {
             let health = &lease.records.store_health;
 
             let started_at = tokio::time::Instant::now();
-            let result = match &legacy {
-                Some(legacy) => legacy.claim(store, &mut claim).await,
+            let result = match &reader {
+                Some(reader) => reader.claim(store, &mut claim).await,
                 None => store.claim(&claim).await,
             };
             health.record_duration(store, started_at);

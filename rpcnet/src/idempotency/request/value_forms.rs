@@ -1,8 +1,8 @@
-//! The further value fingerprints that the record of a call can have, because releases up to 0.2.4 hash other forms of the arguments.
+//! Finds the stored records of releases up to 0.2.4, whose value fingerprints are hashes of other forms of the arguments.
 
 use bytes::Bytes;
 
-use super::compat::{BinaryFormat, BinaryWriter};
+use super::former_records::{BinaryFormat, BinaryWriter};
 use crate::{
     codec::{Layout, original_message},
     idempotency::{interface::Claim, values::Fingerprint},

@@ -89,7 +89,7 @@ impl KeyedCalls {
             self.cache.begin(Instant::now().into_std(), call)
         });
         if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, route.method) {
-            claim.include_legacy_records(
+            claim.include_former_records(
                 key,
                 request.context.connection_identity(),
                 method,

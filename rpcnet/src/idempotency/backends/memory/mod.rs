@@ -102,7 +102,7 @@ impl RecordStore for DevelopmentStore {
         "memory"
     }
 
-    fn may_have_legacy_records(&self) -> bool {
+    fn may_have_former_records(&self) -> bool {
         false
     }
 }

@@ -16,14 +16,14 @@ use crate::codec::{Codec, Layout, UseValue, original_message};
 
 /// A codec with its number in the fingerprint of arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LegacyCodec {
+pub(super) enum FormerCodec {
     Bincode = 1,
     Postcard = 2,
     /// The output of serde_json, without a prefix.
     Json = 3,
 }
 
-impl LegacyCodec {
+impl FormerCodec {
     pub(super) const ALL: [Self; 3] = [Self::Bincode, Self::Postcard, Self::Json];
 
     /// Returns the bytes that clients of release 0.1 can have sent for the arguments in `message`.
@@ -86,12 +86,12 @@ mod tests {
     #[test]
     fn bytes_of_another_type_are_not_converted() {
         let layout = Layout::new("", MessageType::of::<Tree>(), None);
-        assert_eq!(LegacyCodec::Postcard.to_json(&layout, &[1, 0]).unwrap(), b"\xffJSON[[null],null]"[..]);
+        assert_eq!(FormerCodec::Postcard.to_json(&layout, &[1, 0]).unwrap(), b"\xffJSON[[null],null]"[..]);
 
         let too_deep = [0, 1].repeat(100_000);
         let too_long = [255, 255, 255, 255, 255, 255, 127, 0];
         for bytes in [&[][..], &[0, 0, 0], &[0, 2], &[255; 40], &too_long, &too_deep] {
-            assert_eq!(LegacyCodec::ALL.map(|codec| codec.to_json(&layout, bytes)), [None, None, None]);
+            assert_eq!(FormerCodec::ALL.map(|codec| codec.to_json(&layout, bytes)), [None, None, None]);
         }
     }
 }

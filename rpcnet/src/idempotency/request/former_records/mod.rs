@@ -1,5 +1,5 @@
-//! Finds the records that release 0.1 has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store. Other code
-//! of the server uses only the [`BinaryWriter`] of this folder.
+//! Reads the records that release 0.1 has stored. [`FormerRecordReader::claim`] wraps the `claim` of the store. Other code of the
+//! server uses only the [`BinaryWriter`] of this folder.
 //!
 //! | part of a record | in release 0.1 | in later releases |
 //! |---|---|---|
@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub(super) use self::binary::{BinaryFormat, BinaryWriter};
-use self::encodings::LegacyCodec;
+use self::encodings::FormerCodec;
 use crate::{
     base::MethodId,
     call::Response,
@@ -34,12 +34,12 @@ use crate::{
     transport::Identity,
 };
 
-/// The time between two looks at an old request that is running in another process.
+/// The time between two looks at an old record whose lease has not expired.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The data of a call that is needed to recognize its old record.
 #[derive(Debug)]
-pub(super) struct LegacyLookup {
+pub(super) struct FormerRecordReader {
     pub(super) method: &'static MethodLayout,
     pub(super) message: Bytes,
     /// Whether the caller had its present identity. Otherwise it has shared its request ids with other callers.
@@ -47,7 +47,7 @@ pub(super) struct LegacyLookup {
 }
 
 /// Returns the other ids that release 0.1 can have given to the record of `key`.
-pub(super) fn former_records(
+pub(super) fn record_ids(
     secret: HashSecret,
     key: RequestKey<'_>,
     method: &MethodLayout,
@@ -61,7 +61,7 @@ pub(super) fn former_records(
         .collect()
 }
 
-impl LegacyLookup {
+impl FormerRecordReader {
     /// Claims a request, unless it has a record in the present or in the old form.
     pub(super) async fn claim(
         &self,
@@ -100,7 +100,7 @@ impl LegacyLookup {
         let layout = &self.method.arguments;
         let collides = |arguments: &[u8]| {
             let Some((first, rest)) = arguments.split_first() else { return false };
-            let codec = LegacyCodec::ALL.into_iter().find(|codec| *codec as u8 == *first);
+            let codec = FormerCodec::ALL.into_iter().find(|codec| *codec as u8 == *first);
             codec.is_some_and(|codec| codec.to_json(layout, rest).is_some())
         };
 
@@ -167,10 +167,10 @@ impl LegacyLookup {
         store: &dyn RecordStore,
         claim: &Claim,
         record: RecordId,
-    ) -> Result<Option<(LegacyCodec, Fingerprint, ClaimResult)>, StoreError> {
+    ) -> Result<Option<(FormerCodec, Fingerprint, ClaimResult)>, StoreError> {
         let secret = HashSecret::from_store(store.secret());
         // Collected first, so that the encoded arguments are freed before the call waits for the store.
-        let fingerprints: Vec<_> = LegacyCodec::encodings(&self.method.arguments, &self.message)
+        let fingerprints: Vec<_> = FormerCodec::encodings(&self.method.arguments, &self.message)
             .into_iter()
             .map(|(codec, arguments)| (codec, secret.fingerprint(&[&[codec as u8], &arguments[..]].concat())))
             .collect();
@@ -189,7 +189,7 @@ impl LegacyLookup {
     }
 
     /// Converts an old response to JSON. It counts as discarded if the method's present types cannot decode it.
-    fn convert(&self, codec: LegacyCodec, result: ClaimResult) -> ClaimResult {
+    fn convert(&self, codec: FormerCodec, result: ClaimResult) -> ClaimResult {
         let stored = match result {
             ClaimResult::Responded(stored) if !stored.is_json() => stored,
             result => return result,
