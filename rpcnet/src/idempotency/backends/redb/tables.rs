@@ -27,6 +27,8 @@ pub(super) const CALLERS: TableDefinition<'_, u64, (u64, u64)> = TableDefinition
 pub(super) const CALLERS_BY_BYTES: TableDefinition<'_, (u64, u64), ()> =
     TableDefinition::new("rpcnet.keepers");
 pub(super) const HEADER: TableDefinition<'_, &str, u128> = TableDefinition::new("rpcnet.facts");
+/// The key in [`HEADER`] that exists once the tables of the file were checked against its records.
+pub(super) const REPAIRED: &str = "stat_repaired";
 
 /// The fields of a [`RecordRow`], in the order of the file.
 pub(super) type StoredRow = (u8, u128, u64, u64, u64, Vec<u8>);

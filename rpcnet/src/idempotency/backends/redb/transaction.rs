@@ -12,7 +12,7 @@ use super::{
     lookup::{claim_result, has_former_fingerprint, has_same_arguments},
     tables::{
         CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, JOURNALS, LargestCallers,
-        RECORDS, RESPONSES, RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED,
+        RECORDS, REPAIRED, RESPONSES, RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED,
         STATE_RESPONSE_DISCARDED, STATE_RUNNING, StoreHeader, StoredRow, VALUES,
     },
 };
@@ -50,9 +50,7 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
     if records.header.secret == 0 {
         records.header.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
     }
-    records.repair_ended_by_caller()?;
-    records.remove_stale_values()?;
-    records.remove_stale_journals()?;
+    records.repair_once()?;
     let running: Result<Vec<_>, _> = records
         .running
         .iter()
@@ -293,6 +291,21 @@ impl<'t> RecordTransaction<'t> {
 
     fn remove_journal(&mut self, record: u128) -> Result<(), RedbError> {
         Ok(self.journals.retain_in((record, 0)..=(record, u16::MAX), |_, _| false)?)
+    }
+
+    /// Completes the tables of a file that a release before 0.2.4 has written to. Later releases keep them consistent, and release
+    /// 0.2.5 keeps the note, so only the first start has to read all records.
+    fn repair_once(&mut self) -> Result<(), RedbError> {
+        if self.header_table.get(REPAIRED)?.is_some() {
+            return Ok(());
+        }
+
+        self.repair_ended_by_caller()?;
+        self.remove_stale_values()?;
+        self.remove_stale_journals()?;
+
+        self.header_table.insert(REPAIRED, 1)?;
+        Ok(())
     }
 
     /// Removes the journals whose records an earlier release has finished, removed or replaced.

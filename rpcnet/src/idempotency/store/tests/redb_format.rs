@@ -134,6 +134,22 @@ fn fingerprints_of_records_that_92f950c_has_removed_or_replaced_are_removed() {
 }
 
 #[test]
+fn only_the_first_start_repairs_a_file() {
+    let database =
+        Arc::new(redb::Builder::new().create_with_backend(redb::backends::InMemoryBackend::new()).unwrap());
+    let stale_rows_after_start = || {
+        let transaction = database.begin_write().unwrap();
+        transaction.open_table(VALUES).unwrap().insert(7, (0, 1)).unwrap();
+        transaction.commit().unwrap();
+
+        let _store = RedbStore::with_database(Arc::clone(&database), limits()).unwrap();
+        rows::<u128, (u128, u128)>(&database, VALUES.name(), |record, _| record.to_string()).len()
+    };
+
+    assert_eq!([stale_rows_after_start(), stale_rows_after_start()], [0, 1]);
+}
+
+#[test]
 fn file_of_a_newer_version_is_refused_and_unchanged() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("newer");
