@@ -63,7 +63,7 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
     let hosts = listed_hosts.as_deref().unwrap_or(hosts);
     let options: Vec<_> = hosts.split(',').map(parse_host).collect::<Result<_, DatabaseError>>()?;
 
-    // libpq refuses such a URL, but release 0.2.1 connects with it.
+    // libpq refuses such a URL, but release 0.2.5 connects with it.
     let is_verified = |host: &PgConnectOptions| matches!(host.get_ssl_mode(), PgSslMode::VerifyFull);
     if uses_system_roots && !options.iter().all(is_verified) {
         tracing::warn!(

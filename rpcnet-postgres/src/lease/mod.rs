@@ -59,7 +59,7 @@ impl PostgresLeases {
     /// can have several hosts, of which the primary is used.
     ///
     /// With `?namespace=shop`, the table is in the schema `rpcnet_shop`, so that other applications in the database can use the same
-    /// names for their leases. **Nodes in different namespaces do not exclude each other**, and release 0.2.1 ignores the parameter.
+    /// names for their leases. **Nodes in different namespaces do not exclude each other**.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! The facts about its database that a store remembers: the timeline, and the cluster and the window of its last server.
 //!
 //! They are rows of the table `versions`. A new table would need rights that the users of existing stores lack, and a new version of
-//! the schema would lock out earlier releases.
+//! the schema would lock out the workers of release 0.2.5.
 
 use std::{
     sync::atomic::{AtomicI32, Ordering},

@@ -7,9 +7,9 @@
 //! |---|---|
 //! | `id` | the inverted id of the record, with the index of the entry in the last 16 bits |
 //! | `fingerprint`, `value_fingerprint` | the id and the fingerprint of the record |
-//! | `token` | the time of the write in Unix microseconds. Release 0.2.4 does not set it |
+//! | `token` | the time of the write in Unix microseconds. The entries of release 0.2.4 have 0 |
 //! | `state`, `response` | `journal`, and the entry |
-//! | `ends_at` | infinity, so that `expire` of each release keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
+//! | `ends_at` | infinity, so that `expire` keeps the row. It then sets `check_at` to infinity, where `clean_up` looks |
 
 use rpcnet::store::{Claim, JournalEntry, RecordId, StoreError, StoredResponse};
 use sqlx::Row;
@@ -143,8 +143,7 @@ pub(super) async fn read(database: &Database, record: RecordId) -> Result<Vec<Ve
 
 /// `has_failed_over` is the SQL condition for a failover that is not recorded as a loss yet.
 ///
-/// It compares times by the clock of the database. A count of losses would include each expiry that has no note, as those of release
-/// 0.2.3, whose time is a whole window in the past.
+/// It compares times by the clock of the database.
 pub(super) async fn has_loss_since_write(
     database: &Database,
     record: RecordId,
@@ -152,7 +151,7 @@ pub(super) async fn has_loss_since_write(
 ) -> Result<bool, DatabaseError> {
     let schema = &database.schema;
 
-    // A fence has the time of its claim, which precedes the writes of release 0.2.4.
+    // A fence has the time of its claim, which stands in for the time that the entries of release 0.2.4 lack.
     let statement = format!(
         "SELECT {has_failed_over} OR coalesce({} >= max(greatest(j.token, j.fence / 1024)), false) \
          FROM {schema}.records j JOIN {schema}.records r ON {BELONGS} WHERE r.id = {} AND j.id BETWEEN {} AND {}",

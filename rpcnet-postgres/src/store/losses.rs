@@ -1,6 +1,6 @@
 //! Tells a loss of writes from the expiry of records. Only a loss can make a journal incomplete.
 //!
-//! Both raise the time `forgotten`, and so do earlier releases and the SQL function `mark_restored`. Each expiry therefore notes the
+//! Both raise the time `forgotten`, and so does the SQL function `mark_restored`. Each expiry therefore notes the
 //! value that it has set, and any other value counts as a loss. The notes are the rows `expired N` and `lost N` of `versions`, with
 //! Unix microseconds, for the reasons that `history` gives.
 

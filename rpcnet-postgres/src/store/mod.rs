@@ -1,7 +1,7 @@
 //! Stores the records of keyed calls in PostgreSQL, where several servers share them.
 //!
-//! A new version of `v1.sql` would lock out earlier releases. So reads and `journal` are plain statements, and later features have a separate
-//! part of the schema.
+//! A new version of `v1.sql` would lock out the workers of release 0.2.5. So reads and `journal` are plain statements, and later features
+//! have a separate part of the schema.
 //!
 //! | files | content |
 //! |---|---|

@@ -23,7 +23,7 @@ use crate::{
     sql::{bytea, interval, text, uuid},
 };
 
-/// A part of its own, because a new version of the records would lock out earlier releases.
+/// A part of its own, which only a store with durable methods installs.
 pub(super) const SCHEMA: Schema = Schema {
     part: "requests",
     steps: &[concat!(

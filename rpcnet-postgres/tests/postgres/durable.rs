@@ -170,7 +170,7 @@ fn make_due(postgres: &TestPostgres) {
     update(postgres, "UPDATE rpcnet.requests SET run_at = now()");
 }
 
-/// Moves all records into the past, and waits for the expiry that each release runs.
+/// Moves all records into the past, and waits for their expiry.
 async fn let_days_pass(postgres: &TestPostgres, days: f64) {
     let time = format!("interval '{days} days'");
     update(

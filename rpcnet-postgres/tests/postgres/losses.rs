@@ -226,26 +226,6 @@ async fn an_order_that_has_kept_all_its_entries_during_a_loss_continues() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn an_order_continues_after_release_0_2_3_has_removed_expired_records() {
-    let postgres = start_postgres();
-    let mut shop = Shop::start(&postgres, "").await;
-    postgres.sql(&format!(
-        "{READ_COMMITTED}; UPDATE rpcnet.record_store SET forgotten = now() - interval '2 hours'"
-    ));
-    interrupt(shop.start_run().await).await;
-
-    // That release calls the function without a note.
-    postgres.sql(&format!(
-        "{READ_COMMITTED}; INSERT INTO rpcnet.records SELECT id, id, id, 0, 0, now() - interval '1 hour', now(), '1 hour', false, \
-         'unknown', NULL FROM gen_random_uuid() id; SELECT rpcnet.expire(100)"
-    ));
-
-    let run = shop.start_run().await;
-    assert!(shop.charge(&run).await);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
 async fn a_worker_with_another_window_in_the_same_namespace_warns() {
     let (log, postgres) = (TestLog::start(), start_postgres());
     for parameters in ["", "&window=60min", "&window=1min&namespace=other"] {

@@ -68,7 +68,7 @@ async fn the_first_start_reports_a_failover_only_if_it_is_more_recent_than_the_r
         log.count(&["has failed over"])
     };
 
-    // The store as release 0.2.1 leaves it, created before the failover.
+    // A store that has no note of its timeline, created before the failover.
     postgres.sql(&PostgresStore::schema());
     postgres.fail_over();
     assert_eq!(count_reports(&postgres).await, 1);

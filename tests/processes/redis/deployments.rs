@@ -59,7 +59,7 @@ async fn store_follows_the_failovers_of_sentinel() {
     let redis = ReplicatedRedis::with_sentinels("");
     for node in &redis.pair {
         node.run(&user_of_the_book().replacen("user", "ACL SETUSER", 1));
-        // Release 0.2.1 works without this command, so existing users lack it.
+        // The store works without this command, so a user can lack it.
         node.run("ACL SETUSER rpcnet -role");
         node.run("CONFIG REWRITE");
     }

@@ -41,7 +41,7 @@ pub(super) struct Header {
     #[serde(default)]
     pub(super) has_loss: bool,
     /// The sum of `Journal::written_in`. The stored entries give a lower one if the last entry of a step is lost, even if an older
-    /// entry still has its index. Release 0.2.4 omits it.
+    /// entry still has its index. The entries of release 0.2.4 lack it.
     #[serde(default)]
     sequence_sum: Option<u64>,
 }
@@ -52,8 +52,7 @@ pub(super) struct Step {
     position: usize,
     /// The position of the step before it, in the run that has first reached it.
     follows: Option<usize>,
-    /// Release 0.2.4 requires this field and the next. With `is_distinct`, it ignores `first_run`, and gives the step no result of
-    /// another one.
+    /// Nothing uses this field and the next, but release 0.2.5 cannot read an entry without them.
     first_run: u64,
     is_distinct: bool,
     pub(super) calls: Vec<Call>,
@@ -68,7 +67,7 @@ pub(super) struct Step {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Call {
     pub(super) id: CallId,
-    /// The request id that the function of the step has given to a keyed call. Release 0.2.4 omits it.
+    /// The request id that the function of the step has given to a keyed call. The entries of release 0.2.4 lack it.
     #[serde(default)]
     pub(super) given_id: Option<Uuid>,
     /// Whether its step has finished without another call of the method. Only then do other arguments still mean this call.
@@ -105,7 +104,7 @@ pub(super) struct Message {
     /// The version of the method that has encoded it.
     pub(super) fingerprint: u32,
     pub(super) bytes: Bytes,
-    /// The same arguments for another version, if `bytes` has no names. Release 0.2.4 omits it.
+    /// The same arguments for another version, if `bytes` has no names. The entries of release 0.2.4 lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) json: Option<Bytes>,
 }

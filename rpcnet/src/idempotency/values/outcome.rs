@@ -12,8 +12,8 @@ use crate::{
     codec::Codec,
 };
 
-/// The response of a cancelled request, after the prefix of JSON. Earlier releases replay it as an [`AppError`], so they do not run the
-/// request either. No encoder writes the first space, so no handler can return these bytes. `cancel_v1.sql` of `rpcnet-postgres` has them too.
+/// The response of a cancelled request, after the prefix of JSON. It has the form of an [`AppError`]. No encoder writes the first space,
+/// so no handler can return these bytes. `cancel_v1.sql` of `rpcnet-postgres` has them too.
 const CANCELLATION: &[u8] = br#" {"message":"an operator has cancelled this request","causes":[]}"#;
 
 /// How a request ended.

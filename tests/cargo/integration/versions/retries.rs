@@ -77,7 +77,7 @@ impl<T: Message> Orders<T> for Counter {
     }
 }
 
-/// The store of a worker of release 0.2.4, whose two fingerprints are equal for bincode without maps and sets.
+/// Writes records as release 0.2.4 has stored them: their two fingerprints are equal for bincode without maps and sets.
 #[derive(Debug)]
 struct EarlierRelease(TestStore);
 

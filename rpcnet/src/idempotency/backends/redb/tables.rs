@@ -5,10 +5,9 @@ use redb::TableDefinition;
 use crate::idempotency::values::StoreError;
 
 pub(super) const RECORDS: TableDefinition<'_, u128, StoredRow> = TableDefinition::new("rpcnet.records");
-/// The fingerprints of the records for which they differ: record to (fingerprint, fingerprint of the decoded arguments). Earlier
-/// releases ignore this table.
+/// The fingerprints of the records for which they differ: record to (fingerprint, fingerprint of the decoded arguments).
 pub(super) const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
-/// The journals of unfinished requests: (record, index) to (fingerprint of the record, entry). Earlier releases ignore this table.
+/// The journals of unfinished requests: (record, index) to (fingerprint of the record, entry).
 pub(super) const JOURNALS: TableDefinition<'_, (u128, u16), (u128, Vec<u8>)> =
     TableDefinition::new("rpcnet.journals");
 /// The records of running requests.
@@ -102,7 +101,7 @@ pub(super) struct StoreHeader {
     pub(super) last_fence: u64,
     pub(super) entries: u64,
     pub(super) response_bytes: u64,
-    /// The latest end time of all responses that were discarded to make room. Earlier releases ignore this and the further fields.
+    /// The latest end time of all responses that were discarded to make room. A file can lack this and the further fields.
     pub(super) discarded_until: u64,
     /// The Unix time of the last restore in milliseconds, or 0.
     pub(super) restored_at: u64,

@@ -171,7 +171,7 @@ impl<'t> RecordTransaction<'t> {
             }
             self.remove_from_ended(record, &row)?;
 
-            // The record keeps the fingerprint of the first call, by which release 0.2.0 recognizes its retries.
+            // The record keeps the fingerprint of the first call, so that a retry with its bytes still matches.
             let fingerprint =
                 if has_former_fingerprint(&row, claim) { self.insert_value(claim)? } else { row.fingerprint };
             // It also stays in the share that counts it, which can be another one if an earlier release has written it.

@@ -227,7 +227,8 @@ impl RedisInner {
         Ok(())
     }
 
-    /// Completes an index that release 0.1 does not write. Works in batches, because a script blocks Redis.
+    /// Completes an index that the data of release 0.1 lacks. Works in batches, because a script blocks Redis. A complete index is
+    /// recognized by its size, so later starts read no record.
     async fn index_anonymous_records(&self) -> Result<(), StoreError> {
         let mut cursor = 0;
         loop {

@@ -11,10 +11,10 @@
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
 --                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal), k (its rollback record),
---                 l (the `loss_mark` at its last write), m (its length; release 0.2.4 writes neither)
+--                 l (the `loss_mark` at its last write), m (its length; the journals of release 0.2.4 have neither)
 --   running       sorted set: running records by the time at which their lease expires
---   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. Earlier releases
---                 write the end time, and delete a record when their window has passed since this score
+--   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. A record
+--                 without `w` can have its end time as the score
 --   answers:<caller> sorted set: records of a caller that have a response, by end time
 --   keepers       sorted set: callers by the bytes of their responses
 --   callers       hash: the number of records per caller
@@ -182,7 +182,7 @@ local function write_totals()
     write_caller_bytes()
 end
 
--- `forgotten` follows the clock until the end of a failover. Earlier releases cannot read a time in the future.
+-- `forgotten` follows the clock until the end of a failover. It is never in the future, because replies contain its age.
 if forgotten and forgotten < (tonumber(header[7]) or 0) then forgotten = math.min(now, tonumber(header[7])) end
 
 -- Records that requests which started before now may have run, even if they have no record. The fences continue at the time, so
@@ -218,7 +218,7 @@ local function detect_loss()
 
     -- A running primary also starts a history when it creates or frees its backlog, as for `redis-cli --rdb` or a first replica.
     local has_restarted = last[1] ~= history and (is_promoted or process == '' or last[4] ~= process)
-    -- The first server of this release finds no earlier state. Later, the data must be from before its start.
+    -- A store can lack the earlier state at the start of a server. Later, the data must be from before that start.
     local has_earlier_data = last[1] or (header[1] and operation ~= 'open')
     -- Redis can return with other settings than those that the server has checked at its start.
     local has_kept_writes = is_lossless and not string.find(info('persistence'), 'aof_enabled:0')
@@ -344,7 +344,7 @@ local function set_expiry(record, caller, time)
     redis.call('ZADD', key('ended:' .. caller), integer(time), record)
 end
 
--- Returns the window of a record from its field `w`. The window of an earlier release is not known: the record stays for the
+-- Returns the window of a record from its field `w`. A record of an earlier release can lack it, and then stays for the
 -- default window too, unless it may be needed to make room.
 local function window_of(stored)
     return tonumber(stored) or (entries < caller_entries_max / 2 and math.max(window, DEFAULT_WINDOW) or window)
@@ -426,8 +426,8 @@ local function share_of(count)
     return math.max(math.min(math.floor(left * OPEN_PERCENT / 100), caller_entries_max), caller_entries_min)
 end
 
--- Returns the number of records of a caller. At the limit, first corrects it: evictions and release 0.1 remove records without
--- updating `ended:<caller>`.
+-- Returns the number of records of a caller. At the limit, first corrects it: `ended:<caller>` can list records that Redis has
+-- evicted, or that release 0.1 has removed.
 local function count_records(caller)
     local count, ended_set = entries_of(caller), key('ended:' .. caller)
     if count < share_of(count) then return count end
@@ -531,7 +531,7 @@ local function claim(caller, fingerprint, first_attempt, rerun, token, former_fi
         if state == RESPONSE_DISCARDED then return { 'response_discarded' } end
         if rerun ~= '1' then return { 'outcome_unknown' } end
         remove_from_ended(id, row[3])
-        -- Otherwise the record keeps the fingerprint of the first call, by which release 0.2.0 recognizes its retries.
+        -- Otherwise the record keeps the fingerprint of the first call, so that a retry with its bytes still matches.
         if is_former then return set_running(row[3], token, '1', fingerprint_fields(fingerprint, value_fingerprint)) end
         return set_running(row[3], token, '1')
     end
@@ -642,7 +642,7 @@ local function time_since_loss()
     return latest > 0 and { 'lost', integer(math.max(now - latest - 1, 0)) } or { 'complete' }
 end
 
--- Release 0.2.4 writes journals without a mark.
+-- The journals of release 0.2.4 have no mark.
 local function has_loss_since_write()
     detect_loss()
     local mark = redis.call('HGET', key('r:' .. id), 'l')
@@ -696,7 +696,7 @@ local function check(history_of_server)
     return { 'checked', integer(entries), integer(bytes), complete_for, lost_at, cause, history, can_evict and '1' or '0', room() }
 end
 
--- Adds a batch of the records of callers without an identity to `ended:0`, which release 0.1 does not write. Returns the
+-- Adds a batch of the records of callers without an identity to `ended:0`, which the data of release 0.1 lacks. Returns the
 -- cursor of the next batch, or 0 at the end.
 local function index_anonymous(cursor)
     local listed = redis.call('ZCARD', key('ended:0')) + redis.call('ZCARD', key('running'))

@@ -13,7 +13,7 @@ use crate::idempotency::values::{CallerId, RecordId, StoreError, WhenFull};
 /// The script, with its connection and the arguments that all operations have.
 pub(super) struct RecordScript {
     pub(super) connection: RedisConnection,
-    pub(super) code: Script,
+    code: Script,
     pub(super) settings: RedisSettings,
     /// Changes if Redis loses its data and another server creates the store again.
     secret: Mutex<u128>,

@@ -65,7 +65,7 @@ impl RedisSettings {
 
     /// Takes the settings that the URL has.
     pub(super) fn apply_url(&mut self, url: &mut StoreUrl<'_>) -> Result<(), String> {
-        // Not `prefix`: earlier releases ignore it, so a URL that has it must keep its records.
+        // Not `prefix`: the records of a URL that has it are stored under the default prefix.
         match (url.take("namespace"), url.take("key_prefix")) {
             (Some(namespace), None) => self.prefix = format!("{{{}}}", namespace_name(&namespace)?),
             (None, Some(prefix)) => self.prefix = prefix,

@@ -79,15 +79,6 @@ impl Drop for TestRedis {
     }
 }
 
-#[cfg(all(feature = "redb", feature = "tls", feature = "tower"))]
-impl RedisStore {
-    /// Replaces the script with that of another release.
-    pub(crate) fn with_script(mut self, script: &str) -> Self {
-        script_of(&mut self).code = redis::Script::new(script);
-        self
-    }
-}
-
 fn script_of(store: &mut RedisStore) -> &mut RecordScript {
     let script = Arc::get_mut(&mut store.inner).and_then(|inner| Arc::get_mut(&mut inner.script));
     script.expect("the store has no clones yet")

@@ -1,4 +1,4 @@
-//! Tests of the keys in Redis, and of sharing them with other releases.
+//! Tests of the keys in Redis, and of those that releases have stored.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,9 @@ use super::{
 };
 use crate::{
     CacheLimits, Reason, WhenFull,
-    store::{RecordStore, RedisSettings, RedisStore, WhenUnavailable},
+    store::{
+        RecordId, RecordStore, RedisSettings, RedisStore, RequestOutcome, StoredResponse, WhenUnavailable,
+    },
 };
 
 pub(super) fn settings(limits: CacheLimits) -> RedisSettings {
@@ -122,56 +124,6 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn scripts_of_earlier_releases_share_the_keys_with_this_release() {
-    for release in ["92f950c", "f9a3adc4", "71c31bd5"] {
-        let redis = TestRedis::start(&[]);
-        let new = redis.connect_store(settings(limits())).await;
-        let old =
-            redis.connect_store(settings(limits())).await.with_script(&read_text(release, "records.lua"));
-        let new = start_server(Arc::new(new)).await;
-        let old = start_server(Arc::new(old)).await;
-
-        for servers in [[&old, &new], [&new, &old]] {
-            let id = Uuid::new_v4();
-            for server in servers {
-                assert_eq!(
-                    call(&client(server, Caller::Token), id, Case::Ok).await,
-                    recorded_result(Case::Ok)
-                );
-            }
-        }
-        assert_eq!((old.executions(), new.executions()), (1, 1), "{release}");
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs Redis"]
-async fn short_window_of_one_release_does_not_delete_the_records_of_the_other() {
-    let with_window = |window| settings(CacheLimits { window, ..limits() });
-    let (short, long) = (Duration::from_millis(1), Duration::from_secs(300));
-
-    for (new_window, old_window) in [(short, long), (long, short)] {
-        let redis = TestRedis::start(&[]);
-        let new = redis.connect_store(with_window(new_window)).await;
-        let old = redis
-            .connect_store(with_window(old_window))
-            .await
-            .with_script(&read_text("92f950c", "records.lua"));
-        let (with_long, with_short) = if new_window == long { (new, old) } else { (old, new) };
-        let (with_long, with_short) =
-            (start_server(Arc::new(with_long)).await, start_server(Arc::new(with_short)).await);
-
-        let id = Uuid::new_v4();
-        for server in [&with_long, &with_short] {
-            assert_eq!(call(&client(server, Caller::Token), id, Case::Ok).await, recorded_result(Case::Ok));
-            tokio::time::sleep(5 * short).await;
-        }
-        assert_eq!((with_long.executions(), with_short.executions()), (1, 0));
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs Redis"]
 async fn keys_of_a_newer_version_are_refused_and_unchanged() {
     let redis = TestRedis::start(&[]);
     let settings = RedisSettings { when_unavailable: WhenUnavailable::RunUnrecorded, ..settings(limits()) };
@@ -187,23 +139,9 @@ async fn keys_of_a_newer_version_are_refused_and_unchanged() {
     assert_eq!(dump(&redis.url()), before);
 }
 
-/// Runs an operation of the script of `2b7d8f3`, without limits except for the window.
-fn run_script_of_2b7d8f3(
-    redis: &TestRedis,
-    store: &RedisStore,
-    operation: &str,
-    window: &str,
-    arguments: &[&str],
-) {
-    let script = read_text("2b7d8f3", "records.lua");
-    let secret = format!("{:032x}", u128::from_le_bytes(store.secret()));
-    let start = ["EVAL", &script, "1", "{rpcnet}", operation, &secret, "", window];
-    query::<()>(&redis.url(), &[&start[..], &["1000000"; 6], &["0"], arguments].concat());
-}
-
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn repeat_waits_for_a_request_that_is_running_in_2b7d8f3() {
+async fn repeat_waits_for_a_running_record_of_2b7d8f3() {
     for (caller, expected) in
         [(Caller::Anonymous, Ok("false".to_owned())), (Caller::Token, Err(Reason::AlreadyCompleted))]
     {
@@ -223,8 +161,10 @@ async fn repeat_waits_for_a_request_that_is_running_in_2b7d8f3() {
                 tokio::task::yield_now().await;
             }
             for record in &running {
-                let fence: String = query(&redis.url(), &["HGET", &format!("{{rpcnet}}:r:{record}"), "n"]);
-                run_script_of_2b7d8f3(&redis, &store, "end", "300000", &[record, &fence, "answered", "\0\0"]);
+                let fence: u64 = query(&redis.url(), &["HGET", &format!("{{rpcnet}}:r:{record}"), "n"]);
+                let record = RecordId::from_bits(u128::from_str_radix(record, 16).unwrap());
+                let outcome = RequestOutcome::Responded(StoredResponse::from_bytes(b"\0\0").unwrap());
+                store.finish(record, fence, &outcome).await.unwrap();
             }
             std::future::pending().await
         };
@@ -242,20 +182,18 @@ async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
     let redis = TestRedis::start(&[]);
     let limits =
         CacheLimits { entries_max: 100, caller_percent: 2, when_full: WhenFull::BestEffort, ..limits() };
-    let store = redis.connect_store(settings(limits)).await;
-    let server = start_server(Arc::new(store.clone())).await;
+    let server = start_server(Arc::new(redis.connect_store(settings(limits)).await)).await;
     let client = client(&server, Caller::Anonymous);
     client.capture(Uuid::new_v4()).await.unwrap();
 
-    // A claim with a negative window removes the record, but not its entry in `ended:0`.
-    let window = format!("-{}", limits.window.as_millis() + 60_000);
-    run_script_of_2b7d8f3(
-        &redis,
-        &store,
-        "claim",
-        &window,
-        &["record", "7", "fingerprint", "", "0", "token"],
-    );
+    // That release has left the entry of the record in `ended:0`.
+    let ended: Vec<String> = query(&redis.url(), &["ZRANGE", "{rpcnet}:ended", "0", "-1"]);
+    query::<()>(&redis.url(), &["DEL", &format!("{{rpcnet}}:r:{}", ended[0])]);
+    for key in ["ended", "answers:0", "keepers", "callers"] {
+        query::<()>(&redis.url(), &["DEL", &format!("{{rpcnet}}:{key}")]);
+    }
+    query::<()>(&redis.url(), &["HSET", "{rpcnet}:meta", "entries", "0", "bytes", "0"]);
+
     for _ in 0..4 {
         client.capture(Uuid::new_v4()).await.unwrap();
     }
