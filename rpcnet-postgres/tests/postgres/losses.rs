@@ -189,6 +189,23 @@ async fn a_charge_that_is_lost_during_a_rerun_does_not_run_again() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn an_error_before_a_charge_whose_entries_are_lost_does_not_end_the_order() {
+    let postgres = start_postgres();
+    let mut shop = Shop::start(&postgres, "").await;
+
+    let run = shop.start_run().await;
+    postgres.sql("CREATE TABLE backup AS TABLE rpcnet.records");
+    assert!(shop.charge(&run).await);
+    run.ctx.record_step("receipt", async |_| Ok(())).await.unwrap();
+    lose_writes(&postgres);
+    interrupt(run).await;
+
+    let rerun = shop.start_run().await;
+    assert_eq!(reason(rerun.finish(Err(PayError::Declined)).await), Reason::StepIncomplete);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_worker_whose_clock_is_behind_does_not_repeat_a_lost_charge() {
     let postgres = start_postgres();
     let mut shop = Shop::start(&postgres, "").await;

@@ -65,7 +65,8 @@ pub struct JournalEntry {
     /// A further record with its response. Create or replace it, also in a full store, and keep it for a whole window, or until
     /// the journal ends.
     ///
-    /// Release 0.2.3 reads no journals. It finds the age of the request in this record, and could otherwise repeat a step.
+    /// It contains the age of the request and the ids of the steps that may have run. A rerun falls back on it if the store has lost the
+    /// journal or some of its entries, or if its server has no journals.
     pub rollback_record: Option<(Claim, StoredResponse)>,
     /// A durable request that the same transaction must store as open, unless it is. Only a store with such requests gets one.
     #[doc(hidden)]

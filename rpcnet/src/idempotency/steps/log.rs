@@ -1,6 +1,7 @@
 //! The age and the step ids of a request, in further records of its store.
 //!
-//! A store without journals has only this log, and so has release 0.2.3. Beside a journal, the first entry is its *rollback record*.
+//! A store without journals has only this log, and so have the requests that release 0.2.3 has stored. Beside a journal, the first entry
+//! is its *rollback record*, which a rerun needs if the journal has a gap.
 //!
 //! - The *entries* are numbered from 0. The response of each has the time of the first run in Unix microseconds, and the ids of steps
 //!   that may have run, as big-endian numbers of 16 bytes.

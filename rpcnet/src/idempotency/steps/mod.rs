@@ -13,7 +13,7 @@
 //! | `storage` | reads and writes a journal, and finds out whether it lacks runs |
 //! | `run`, `replay`, `failure` | the decisions of one run, without I/O |
 //! | `journal`, `encoding`, `clock` | the content and the format of a journal |
-//! | `local`, `log` | the substitutes in a store without journals. Release 0.2.3 reads only the log |
+//! | `local`, `log` | the substitutes in a store without journals. The log also covers lost entries |
 
 mod clock;
 mod context;

@@ -171,7 +171,7 @@ impl RequestWithSteps {
             run.check_answered()?;
             self.steps.check_not_stopped_early(&run)?;
 
-            // After a rollback, the error would otherwise remove the record of the request.
+            // After the rollback of a transaction, the error would otherwise remove the record of the request.
             context.response_extras().is_not_executed = false;
             return Ok(true);
         }

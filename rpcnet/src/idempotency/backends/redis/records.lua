@@ -41,7 +41,8 @@ local DEFAULT_WINDOW = 300000
 local RELEASED_DURATION = 900000
 -- After a promotion, the former primary accepts writes until it is demoted, which takes Sentinel about 10 s. They are all lost.
 local FAILOVER_DURATION = 15000
--- A rollback record ends with its request. Release 0.2.3 cannot renew it in a full store, so it also outlasts the window by this time.
+-- A rollback record ends with its request. A server without journals cannot renew it in a full store, so it also outlasts the window by
+-- this time.
 local ROLLBACK_DURATION = 86400000
 local INDEXED_PER_BATCH = 1000
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
