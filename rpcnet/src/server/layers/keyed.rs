@@ -12,7 +12,11 @@ use super::{
 use crate::{
     base::{Executed, Reason},
     server::routing::handler::HandlerFuture,
+    wire::truncate_text,
 };
+
+/// Leaves room for the sentence about the earlier run, because a connection cuts a message at 4 KiB.
+const REJECTION_BYTES_MAX: usize = 3 << 10;
 
 /// Passes a keyed call to the layers.
 pub(super) fn call(stack: Arc<LayerStack>, mut request: ServerRequest) -> HandlerFuture {
@@ -46,6 +50,11 @@ pub(super) fn call(stack: Arc<LayerStack>, mut request: ServerRequest) -> Handle
         }
 
         let may_have_run = Box::pin(calls.may_have_record(&route, &context, &message)).await;
-        Err(if may_have_run { rejection.with_earlier_attempt() } else { rejection })
+        if !may_have_run {
+            return Err(rejection);
+        }
+
+        let message = truncate_text(rejection.message(), REJECTION_BYTES_MAX).to_owned();
+        Err(rejection.with_message(message).with_earlier_attempt())
     })
 }

@@ -117,3 +117,25 @@ async fn a_layer_that_sees_no_queries_cannot_set_the_identity() {
     assert!(error.to_string().contains("add it with `ServerBuilder::layer`"), "{error}");
     assert_eq!(fixture.started_calls(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_rejection_of_a_retry_still_reports_the_earlier_run() {
+    let tokens = Arc::new(AtomicUsize::new(1));
+    let layer = AuthorizeLayer::new(move |request| {
+        let is_accepted = request.is_query() || tokens.swap(0, Relaxed) == 1;
+        is_accepted
+            .then_some(())
+            .ok_or_else(|| Status::new(Reason::QuotaExceeded, Executed::No, "no tokens ".repeat(1_000)))
+    });
+    let serve = |server: ServerBuilder| server.layer(layer.clone());
+    let fixture = ComputeCluster::with_settings(1, LoadBalancing::Random, |node| node, serve).await;
+    ComputeClient::new(fixture.client()).charge(Uuid::from_u128(1)).await.unwrap();
+
+    // Only the worker can tell this client of the first call.
+    let host = fixture.cluster.network().host(fixture.gateway.ip());
+    let channel =
+        Channel::builder(fixture.gateway.registry().workers()[0].addr).transport(host).connect_lazy();
+
+    let error = ComputeClient::new(channel).charge(Uuid::from_u128(1)).await.unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::QuotaExceeded), Executed::Unknown));
+}
