@@ -148,11 +148,12 @@ async fn names_each_file_that_it_skips_and_fails_for_an_invalid_one() {
     let folder = cluster.secrets.path();
     fs::rename(other.secrets.path().join("worker"), folder.join("foreign")).unwrap();
     fs::create_dir_all(folder.join("nested/worker")).unwrap();
-    edit(folder.join("worker/ca.crt"), |text| {
-        text + "-----BEGIN X509 CRL-----\nAQID\n-----END X509 CRL-----\n"
-    });
+    let unreadable = "-----BEGIN X509 CRL-----\nAQID\n-----END X509 CRL-----\n";
+    edit(folder.join("worker/ca.crt"), |text| text + unreadable);
 
-    secrets(folder, &["revoke", "caller", "."]).expect(0, &["foreign/ca.crt", "nested", "unreadable"]);
+    // That worker would not start again.
+    secrets(folder, &["revoke", "caller", "."]).expect(2, &["foreign/ca.crt", "nested", "unreadable"]);
+    edit(folder.join("worker/ca.crt"), |text| text.replace(unreadable.trim_end(), ""));
 
     fs::write(folder.join("foreign/ca.crt"), "").unwrap();
     secrets(folder, &["revoke", "client", "."]).expect(0, &["foreign/ca.crt"]);
@@ -161,6 +162,16 @@ async fn names_each_file_that_it_skips_and_fails_for_an_invalid_one() {
     // A running process of this folder still has its previous roots.
     fs::write(folder.join("client/ca.crt"), "").unwrap();
     secrets(folder, &["revoke", "caller", "."]).expect(2, &["client/ca.crt"]);
+}
+
+#[test]
+fn keeps_the_bytes_that_are_not_utf_8() {
+    let cluster = TestCluster::new();
+    let (path, comment) = (cluster.secrets.path().join("worker/ca.crt"), b"# Z\xfcrich\n");
+    fs::write(&path, [comment, &fs::read(&path).unwrap()[..]].concat()).unwrap();
+
+    secrets(cluster.secrets.path(), &["revoke", "caller", "."]).expect(0, &[]);
+    assert!(fs::read(&path).unwrap().starts_with(comment));
 }
 
 #[test]

@@ -31,18 +31,46 @@ async fn a_list_can_come_from_an_intermediate_authority_or_revoke_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unreadable_list_stops_nothing_and_ends_no_revocation() {
-    let (site, warnings) = (Site::new(), Warnings::capture());
-    site.set_lists(&[UNREADABLE.into()]);
+async fn an_unreadable_list_among_the_roots_fails_a_start() {
+    let site = Site::new();
+    let other_root = Authority::new("second", None).root();
+    let cut_off_root = String::from_iter(other_root.split_inclusive('\n').take(3));
+
+    for text in [UNREADABLE.into(), cut_off_root + &site.authority.list(3)] {
+        site.set_lists(&[text]);
+        let error = site.settings(&site.issue(1, &site.authority)).build().unwrap_err();
+        assert_contains(error, &["cannot use the revocation lists", "ca.crt"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_list_among_the_roots_does_not_block_a_renewal() {
+    let site = Site::new();
     let tls = site.tls(1);
+    serve(tls.clone(), "10.0.0.1:7001").await;
+
+    site.append_to_root(&[b"-----BEGIN X509 CRL-----\nAQID\n"]);
+    site.issue_until(1, &site.authority, SystemTime::now() + 2 * HOUR);
+    sleep(HOUR).await;
+
+    let status = tls.status().borrow().clone();
+    assert!(status.expires_in().unwrap() <= 2 * HOUR);
+    assert_eq!(status.reloads, 1);
+    assert_contains(status.error.unwrap(), &["ca.crt"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_list_stops_no_running_process_and_ends_no_revocation() {
+    let (site, warnings) = (Site::new(), Warnings::capture());
+    let (tls, valid, revoked) = (site.tls(1), site.tls(2), site.tls(3));
     let server = serve(tls.clone(), "10.0.0.1:7001").await;
     site.set_lists(&[UNREADABLE.into(), site.authority.list(3)]);
     tls.reload().unwrap();
 
     site.set_lists(&[site.authority.list(9), UNREADABLE.into()]);
     sleep(11 * SECOND).await;
-    client(site.tls(2), &server).write(0).await.unwrap();
-    assert_revoked(site.tls(3), &server).await;
+    client(valid, &server).write(0).await.unwrap();
+    assert_revoked(revoked, &server).await;
     assert_contains(warnings.text(), &["a revocation list is unreadable", "ca.crt"]);
 
     site.set_lists(&[]);

@@ -188,16 +188,20 @@ impl<'a> ListFiles<'a> {
         }));
 
         let (text, der_lists) = file.split_der();
-        let (mut remainder, mut other_text) = (Remainder::default(), String::new());
+        let (mut remainder, mut rest) = (Remainder::default(), text.bytes());
 
         // Each section is read alone, so that damage in another one loses none of its entries.
-        for part in String::from_utf8_lossy(text.bytes()).split_inclusive(END_MARKER) {
-            let (before, section) = part.split_at(part.rfind(BEGIN_MARKER).unwrap_or(part.len()));
-            let is_taken = self.take_list(section.as_bytes());
-            other_text.push_str(if is_taken { before } else { part });
+        while let Some(end) = positions(rest, END_MARKER).next() {
+            let (part, after) = rest.split_at(end + END_MARKER.len());
+            let (before, section) = part.split_at(positions(part, BEGIN_MARKER).last().unwrap_or(part.len()));
+
+            let is_taken = self.take_list(section);
+            remainder.bytes.extend(if is_taken { before } else { part });
             remainder.had_list |= is_taken;
+            rest = after;
         }
-        remainder.bytes.extend(other_text.trim_end().as_bytes());
+        remainder.bytes.extend(rest);
+        remainder.bytes.truncate(remainder.bytes.trim_ascii_end().len());
 
         for list in der_lists {
             if self.take_list(list) {
@@ -236,17 +240,21 @@ impl<'a> ListFiles<'a> {
             }
         }
 
-        let errors =
-            self.process_roots.iter().filter_map(|path| read_pem(path).and_then(|text| text.roots()).err());
-        self.invalid.extend(errors.map(|error| error.to_string()));
-
-        for path in &self.process_lists {
-            if let Ok(Err(cause)) = read_pem(path).map(|file| file.lists()) {
-                self.invalid.push(format!("no process can load {}: {cause}", path.display()));
-            }
+        for path in self.process_roots.union(&self.process_lists) {
+            let checked = read_pem(path).and_then(|file| {
+                if self.process_roots.contains(path) {
+                    file.roots()?;
+                }
+                file.check_lists()
+            });
+            self.invalid.extend(checked.err().map(|error| error.to_string()));
         }
         Ok(changed)
     }
+}
+
+fn positions(bytes: &[u8], marker: &str) -> impl Iterator<Item = usize> {
+    (0..bytes.len()).filter(move |&start| bytes[start..].starts_with(marker.as_bytes()))
 }
 
 /// A file in an unreadable folder must cause an error, because its process would keep accepting the certificate.

@@ -97,7 +97,7 @@ pub enum TlsError {
         cause: io::Error,
     },
     /// A source of [`revocation_lists`](super::TlsBuilder::revocation_lists) has no list or an unreadable one, or a list
-    /// among the roots has a damaged marker.
+    /// among the roots is damaged.
     #[error("cannot use the revocation lists in {origin}: {why}")]
     #[non_exhaustive]
     InvalidRevocationList {

@@ -51,6 +51,17 @@ impl PemText {
         Ok(certificates)
     }
 
+    /// Checks that a process can start with the lists of the file.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file is invalid, or one of its lists is unreadable.
+    pub fn check_lists(&self) -> Result<(), TlsError> {
+        let first_error =
+            self.lists().and_then(|lists| lists.into_iter().try_for_each(|list| list.map(drop)));
+        first_error.map_err(|why| self.invalid_list_error(why))
+    }
+
     /// Like [`lists`](Self::lists), for a file that exists only for lists.
     ///
     /// A failed download leaves an empty file or an error page, so only a comment can state that there are no lists.

@@ -74,7 +74,7 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// An unreadable list is not an error, because it must not block the other lists, or the renewal of a certificate.
+    /// An unreadable list does not fail a reload, because it must not block the other lists.
     pub(super) fn new(
         given: Vec<GivenList>,
         roots: &[Authority],

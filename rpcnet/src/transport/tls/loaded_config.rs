@@ -89,11 +89,13 @@ impl PemSources {
     pub(super) fn check_lists(&self) -> Result<(), TlsError> {
         for source in &self.lists {
             let file = source.read_setting("`revocation_lists`")?;
-            let first_error =
-                file.required_lists().and_then(|lists| lists.into_iter().try_for_each(|list| list.map(drop)));
-            first_error.map_err(|why| file.invalid_list_error(why))?;
+            file.required_lists().map_err(|why| file.invalid_list_error(why))?;
+            file.check_lists()?;
         }
-        Ok(())
+
+        // The first load reports roots that are missing or invalid.
+        let roots = self.roots.as_ref().and_then(|roots| roots.read().ok());
+        roots.filter(|file| file.roots().is_ok()).map_or(Ok(()), |file| file.check_lists())
     }
 
     /// Reads the lists that go with `roots`.
