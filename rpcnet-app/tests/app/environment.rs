@@ -25,7 +25,7 @@ async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
         ("RPCNET_STORE", "mysql://db", "use `redis://HOST`"),
         ("RPCNET_STORE", "redb:", "the path is missing"),
         ("RPCNET_STORE", "memory?window:1h", "parameter 1 of the URL is unknown"),
-        ("RPCNET_STORE", "memory?entries_max=9#window=1h", "after `#`"),
+        ("RPCNET_STORE", "memory?entries_max=9#window=1h", "misplaced parameter"),
         ("RPCNET_GOSSIP_ADDRESS", "7946", "it has no host; use `host:port`"),
         ("RPCNET_RPC_ADDRESS", "127.0.0.1", "port"),
         ("RPCNET_HTTP_ADDRESS", "127.0.0.1:99999", "port"),

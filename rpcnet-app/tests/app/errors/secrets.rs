@@ -191,9 +191,9 @@ async fn a_mistake_in_the_url_of_a_store_is_named_without_the_password() {
         (format!("postgres://shop:{MARKER}/1@{host}/orders"), "`/` as %2F"),
         (
             format!("postgres://shop:{MARKER}@{host}/orders?application_name=shop?sslmode=require"),
-            "a second `?`",
+            "misplaced parameter",
         ),
-        (format!("postgres://shop:{MARKER}@{host}/orders&sslmode=require"), "PostgreSQL"),
+        (format!("postgres://shop:{MARKER}@{host}/orders&sslmode=require"), "misplaced parameter"),
         (format!("postgres://shop:a@{host}?{MARKER}=1@{host}/orders"), "parameter 1 of the URL is unknown"),
         (format!("redis://:{MARKER}@{host}?pasword={MARKER}"), "parameter 1 of the URL is unknown"),
     ] {

@@ -117,11 +117,16 @@ impl<'a> StoreUrl<'a> {
     pub fn reject_unknown_parameters(&self, driver_names: &[&str]) -> Result<(), String> {
         let names = BTreeSet::from_iter(self.known_names.iter().chain(driver_names).copied());
 
-        // As a part of the value before it, `?sslmode=require` would have no effect.
-        if self.fragment.contains('=') || names.iter().any(|name| self.query.contains(&format!("?{name}="))) {
-            return Err(
-                "the URL has a parameter after `#` or a second `?`: separate parameters with `&`".to_owned()
-            );
+        // As a part of the path or of the value before it, `sslmode=require` would have no effect.
+        let path = self.base.rsplit('@').next().unwrap_or_default();
+        let has_name_after =
+            |text: &str, separator| names.iter().any(|name| text.contains(&format!("{separator}{name}=")));
+
+        if self.fragment.contains('=')
+            || "#&;".chars().any(|separator| has_name_after(path, separator))
+            || "?;".chars().any(|separator| has_name_after(self.query, separator))
+        {
+            return Err("the URL has a misplaced parameter: write `?name=value&name=value`".to_owned());
         }
 
         let is_known = |name: &str| {
@@ -263,9 +268,13 @@ mod tests {
             assert!(error.starts_with("parameter 2 ") && !error.contains("secret"), "{error}");
             assert!(error.ends_with("options[NAME], user, window"), "{error}");
         }
-        for query in ["user=a#window=2h", "user=a?window=2h"] {
-            assert!(check(query).unwrap_err().contains("separate parameters with `&`"), "{query}");
+        for query in ["user=a#window=2h", "user=a?window=2h", "user=a;window=2h"] {
+            assert!(check(query).unwrap_err().contains("misplaced parameter"), "{query}");
         }
+        for url in ["x://h/db#user=a", "x://h/db&user=a", "x://h/db;user=a"] {
+            assert!(StoreUrl::new(url).reject_unknown_parameters(&["user"]).is_err(), "{url}");
+        }
+        assert_eq!(StoreUrl::new("x://ann:a;user=b@h/db").reject_unknown_parameters(&["user"]), Ok(()));
     }
 
     #[test]
