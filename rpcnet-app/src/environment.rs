@@ -25,8 +25,8 @@ const PREFIX: &str = "RPCNET_";
 
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
 
-/// The longest part of a host name between two dots. A key in hexadecimal digits is longer.
-const LABEL_BYTES_MAX: usize = 63;
+/// The longest word in a host name without a domain. A key or a generated password is longer.
+const HOST_WORD_BYTES_MAX: usize = 31;
 
 /// With the notice of 2 s and the time to leave, the shutdown fits into the 30 s that Kubernetes waits by default.
 const DRAIN_SECONDS_DEFAULT: u32 = 20;
@@ -254,7 +254,7 @@ impl Variables {
         let Some(text) = self.text(name)? else { return Ok(None) };
 
         // The resolver would read `10.0.5` as an address, and send a secret to a DNS server.
-        let is_name = text.contains(char::is_alphabetic) && text.split('.').all(is_host_label);
+        let is_name = text.contains(char::is_alphabetic) && is_host_name(&text);
         let addrs = is_name.then(|| (&*text, 0).to_socket_addrs().ok()).flatten().into_iter().flatten();
         let resolved = addrs.map(|addr| addr.ip()).filter(|ip| !ip.is_loopback()).min_by_key(IpAddr::is_ipv6);
 
@@ -331,9 +331,13 @@ fn parse_limit(entry: &str) -> Result<LimitOverride, &'static str> {
     }
 }
 
-fn is_host_label(text: &str) -> bool {
-    text.len() <= LABEL_BYTES_MAX
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+fn is_host_name(text: &str) -> bool {
+    let has_domain = text.contains('.');
+
+    text.split(['.', '-', '_']).all(|word| {
+        word.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            && (has_domain || word.len() <= HOST_WORD_BYTES_MAX)
+    })
 }
 
 fn is_method_pattern(text: &str) -> bool {

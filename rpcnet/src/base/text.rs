@@ -95,11 +95,11 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 /// `FOLDER/NAME.EXT`, which no key and no URL with a password has. Otherwise it is the part that exists, and a placeholder that names
 /// `setting`.
 pub fn shown_path(path: &Path, setting: &str) -> PathBuf {
-    if path.exists() || is_file_name(path) {
+    let folder = path.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new(""));
+    if path.exists() || path.strip_prefix(folder).is_ok_and(is_file_name) {
         return path.to_owned();
     }
 
-    let folder = path.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new(""));
     folder.join(format!("<hidden: {setting} needs a path, and not the content of a file>"))
 }
 
@@ -181,6 +181,13 @@ mod tests {
             let hidden = folder.join("<hidden: `key` needs a path, and not the content of a file>");
             assert_eq!(shown_path(&folder.join(secret), "`key`"), hidden);
         }
+    }
+
+    #[test]
+    fn shows_a_missing_file_in_any_existing_folder() {
+        let folder = tempfile::Builder::new().prefix("ann@corp+").tempdir().unwrap();
+        let path = folder.path().join("tls.key");
+        assert_eq!(shown_path(&path, "`key`"), path);
     }
 
     #[test]
