@@ -56,14 +56,15 @@ fn with_slow_call_log(client: ResilientClient, threshold: Duration) -> Resilient
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_client_of_the_chapter_works() -> Result<(), Box<dyn std::error::Error>> {
+async fn the_client_of_the_chapter_works() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(7);
-    let shop = cluster.node("shop").start().await;
-    let market = cluster.node("market").capacity(8);
-    market.serve(|server| server.service(QuotesServer::new(QuotesService))).start().await;
-    cluster.converged().await;
-    let client =
-        with_slow_call_log(low_latency(&ResilientClient::new(shop.registry())), Duration::from_millis(10));
+    let market = async |settings: AppBuilder| {
+        Ok::<_, AppError>(settings.bind().await?.service(QuotesServer::new(QuotesService)))
+    };
+    cluster.app("market").start(market).await?;
+
+    let shop = cluster.app("shop").connect().await?;
+    let client = with_slow_call_log(low_latency(&shop.client()), Duration::from_millis(10));
     let quotes = QuotesClient::new(client);
     assert_eq!(quotes.quote("XAU".into()).await?, 3);
     assert_eq!(quotes.recalculate("XAU".into()).await?, 3);

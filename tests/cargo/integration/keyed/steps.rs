@@ -143,7 +143,7 @@ fn with_store(store: &TestStore) -> ServerBuilder {
     Server::builder().store(store.clone())
 }
 
-/// A store of a user. Its servers read and write the log of steps, as those of release 0.2.3 do.
+/// A store of a user. Its servers read and write the log of steps.
 #[derive(Debug)]
 struct WithoutJournals(TestStore);
 
