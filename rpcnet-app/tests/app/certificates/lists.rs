@@ -44,19 +44,20 @@ async fn an_unreadable_list_among_the_roots_fails_a_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_list_among_the_roots_does_not_block_a_renewal() {
-    let site = Site::new();
-    let tls = site.tls(1);
-    serve(tls.clone(), "10.0.0.1:7001").await;
+async fn a_new_certificate_waits_until_a_damaged_list_among_the_roots_is_repaired() {
+    let (site, second) = (Site::new(), Authority::new("second", None));
+    let (tls, peer) = (site.tls(1), site.tls(2));
+    let server = serve(tls.clone(), "10.0.0.1:7001").await;
 
-    site.append_to_root(&[b"-----BEGIN X509 CRL-----\nAQID\n"]);
-    site.issue_until(1, &site.authority, SystemTime::now() + 2 * HOUR);
-    sleep(HOUR).await;
+    // With the new certificate and the previous roots, the processes would reject each other.
+    site.append_to_root(&[second.root().as_bytes(), b"-----BEGIN X509 CRL-----\nAQID\n"]);
+    site.issue(1, &second);
+    sleep(11 * SECOND).await;
+    assert_contains(tls.status().borrow().error.clone().unwrap(), &["ca.crt"]);
+    client(peer, &server).write(0).await.unwrap();
 
-    let status = tls.status().borrow().clone();
-    assert!(status.expires_in().unwrap() <= 2 * HOUR);
-    assert_eq!(status.reloads, 1);
-    assert_contains(status.error.unwrap(), &["ca.crt"]);
+    site.append_to_root(&[second.root().as_bytes()]);
+    assert!(tls.reload().unwrap());
 }
 
 #[tokio::test(start_paused = true)]

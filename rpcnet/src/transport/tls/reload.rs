@@ -49,11 +49,9 @@ impl TlsInner {
         let mut contents_in_use = self.contents_in_use.lock();
         let result = self.reload_all(&mut contents_in_use);
 
-        // An expired or half replaced certificate of this process must not keep a revoked peer in, and a damaged list among the roots
-        // must not let that certificate expire.
+        // An expired or half replaced certificate of this process must not keep a revoked peer in.
         if result.is_err() {
             self.reload_trust(&mut contents_in_use);
-            let _ = self.reload_certificate(&mut contents_in_use);
         }
         self.log_problems();
         result
@@ -77,18 +75,6 @@ impl TlsInner {
         }
     }
 
-    /// Applies the current certificate with the roots and lists in use.
-    fn reload_certificate(&self, contents_in_use: &mut PemContents) -> Result<(), TlsError> {
-        let mut contents = self.sources.read()?;
-        contents.trust.clone_from(&contents_in_use.trust);
-
-        if *contents_in_use != contents {
-            let error_of_roots = self.status.borrow().error.clone();
-            self.load(contents, error_of_roots, contents_in_use)?;
-        }
-        Ok(())
-    }
-
     fn reload_all(&self, contents_in_use: &mut PemContents) -> Result<bool, TlsError> {
         let contents = self.sources.read()?;
         if *contents_in_use == contents {
@@ -97,27 +83,16 @@ impl TlsInner {
             return Ok(false);
         }
 
-        self.load(contents, None, contents_in_use)?;
-        Ok(true)
-    }
-
-    /// Puts `contents` into use. `error` is that of the files that it leaves out.
-    fn load(
-        &self,
-        contents: PemContents,
-        error: Option<Arc<TlsError>>,
-        contents_in_use: &mut PemContents,
-    ) -> Result<(), TlsError> {
         let local = contents.local_certificate(&self.provider, SystemTime::now())?;
         let revocation_lists = self.apply(local, contents.trust.as_ref(), contents_in_use)?;
         *contents_in_use = contents;
 
         let expires_at = self.loaded_config().expires_at();
         self.status.send_modify(|status| {
-            *status = TlsStatus { reloads: status.reloads + 1, error, expires_at };
+            *status = TlsStatus { reloads: status.reloads + 1, error: None, expires_at };
         });
         tracing::info!(revocation_lists, "certificates reloaded");
-        Ok(())
+        Ok(true)
     }
 
     /// Replaces the configuration, and returns the number of its revocation lists.
