@@ -24,9 +24,7 @@ pub(crate) async fn add_store(
     if scheme == "memory"
         && url.split('?').next().is_some_and(|base| base.trim_end_matches([':', '/']) != scheme)
     {
-        tracing::warn!(
-            "RPCNET_STORE has text after `memory:`, which is ignored: write settings as `memory?window=1h`"
-        );
+        return Err(invalid("it has text after `memory:`; write settings as `memory?window=1h`"));
     }
 
     let server = match scheme {
@@ -102,14 +100,14 @@ fn split_limits(url: &str) -> Result<(&str, CacheLimits), StartError> {
 #[cfg(feature = "redb")]
 async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
     let rest = url.strip_prefix("redb://").or_else(|| url.strip_prefix("redb:")).unwrap_or_default();
-    // The name of an existing file can contain a question mark.
-    let has_parameters = rest.contains('?') && !std::path::Path::new(rest).exists();
-    let (path, limits) = if has_parameters { split_limits(rest)? } else { (rest, CacheLimits::default()) };
+    // The name of an existing file can contain any character.
+    let is_file = std::path::Path::new(rest).exists();
+    let (path, limits) =
+        if rest.contains('?') && !is_file { split_limits(rest)? } else { (rest, CacheLimits::default()) };
 
-    if path.rsplit('/').next().is_some_and(|name| name.contains('=')) && !has_parameters {
-        tracing::warn!(
-            "RPCNET_STORE has `=` in the name of its file: write settings as `redb:PATH?window=1h`"
-        );
+    let has_equals_sign = path.rsplit('/').next().is_some_and(|name| name.contains('='));
+    if has_equals_sign && !std::path::Path::new(path).exists() {
+        return Err(invalid("the name of a new file has `=`; write settings as `redb:PATH?window=1h`"));
     }
 
     let path = path.to_owned();

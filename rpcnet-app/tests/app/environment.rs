@@ -26,6 +26,8 @@ async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
         ("RPCNET_STORE", "redb:", "the path is missing"),
         ("RPCNET_STORE", "memory?window:1h", "parameter 1 of the URL is unknown"),
         ("RPCNET_STORE", "memory?entries_max=9#window=1h", "misplaced parameter"),
+        ("RPCNET_STORE", "memory:window=1h", "`memory?window=1h`"),
+        ("RPCNET_STORE", "redb:records&window=1h", "`redb:PATH?window=1h`"),
         ("RPCNET_GOSSIP_ADDRESS", "7946", "it has no host; use `host:port`"),
         ("RPCNET_RPC_ADDRESS", "127.0.0.1", "port"),
         ("RPCNET_HTTP_ADDRESS", "127.0.0.1:99999", "port"),
@@ -215,9 +217,17 @@ async fn start_with_files_of(release: &str) {
 }
 
 #[tokio::test]
-async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
+async fn an_existing_file_opens_although_its_name_looks_like_settings() {
     let folder = tempfile::tempdir().unwrap();
-    let file = format!("redb:{}&window=1h", folder.path().join("records").display());
+    let path = folder.path().join("records&window=1h");
+    std::fs::write(&path, "").unwrap();
+
+    let _worker = app(&[("RPCNET_STORE", &format!("redb:{}", path.display()))]).bind().await.unwrap();
+    assert!(path.metadata().unwrap().len() > 0);
+}
+
+#[tokio::test]
+async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
     let cases = [
         ("RPCNET_NODE_ID", "$(POD_NAME)", "RPCNET_NODE_ID seems to have a placeholder"),
         ("RPCNET_RPC_SEEDS", "127.0.0.1:1", "only callers"),
@@ -230,12 +240,10 @@ async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
         ("rpcnet_label", "shop", "unknown environment variable"),
         ("\u{feff}RPCNET_LABEL", "shop", "unknown environment variable"),
         ("RPCNET_STORE", "memory?window=30M", "months"),
-        ("RPCNET_STORE", "memory:window=1h", "`memory?window=1h`"),
         ("RPCNET_STORE", "memory?window=1h&window=2h", "several values"),
         ("RPCNET_STORE", "memory?entries_max=0", "is 0"),
         ("RPCNET_STORE", "memory?bytes_max=0", "is 0"),
         ("RPCNET_STORE", "memory?caller_percent=0", "is 0"),
-        ("RPCNET_STORE", &file, "`redb:PATH?window=1h`"),
     ];
 
     for (name, value, cause) in cases {

@@ -126,7 +126,7 @@ impl PostgresStore {
     ///
     /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA. Each new connection
     /// reads the file. If the URL has several hosts, as in `@one:5432,two:5432/`, the store uses the primary. Further parameters
-    /// override the [settings](PostgresSettings), as in `?namespace=shop&window=24h`. An unknown parameter causes a warning.
+    /// override the [settings](PostgresSettings), as in `?namespace=shop&window=24h`. An unknown parameter is an error.
     ///
     /// # Errors
     ///

@@ -121,9 +121,10 @@ impl<'a> StoreUrl<'a> {
         let path = self.base.rsplit('@').next().unwrap_or_default();
         let has_name_after =
             |text: &str, separator| names.iter().any(|name| text.contains(&format!("{separator}{name}=")));
+        let fragment = path.split_once('#').map_or(self.fragment, |(_, fragment)| fragment);
 
-        if self.fragment.contains('=')
-            || "#&;".chars().any(|separator| has_name_after(path, separator))
+        if fragment.contains('=')
+            || "&;".chars().any(|separator| has_name_after(path, separator))
             || "?;".chars().any(|separator| has_name_after(self.query, separator))
         {
             return Err("the URL has a misplaced parameter: write `?name=value&name=value`".to_owned());
@@ -138,8 +139,11 @@ impl<'a> StoreUrl<'a> {
         let Some((_, unknown)) = self.parameters().find(|(name, _)| !is_known(name)) else { return Ok(()) };
 
         let position = self.query.split('&').take_while(|parameter| *parameter != unknown).count() + 1;
+        let caution =
+            if names.contains("namespace") { " (an added `namespace` selects other records)" } else { "" };
+
         Err(format!(
-            "parameter {position} of the URL is unknown: remove it, or write `?name=value&name=value` with these names: {}",
+            "parameter {position} of the URL is unknown: remove it, or write `?name=value&name=value` with these names: {}{caution}",
             Vec::from_iter(names).join(", ")
         ))
     }
@@ -271,7 +275,7 @@ mod tests {
         for query in ["user=a#window=2h", "user=a?window=2h", "user=a;window=2h"] {
             assert!(check(query).unwrap_err().contains("misplaced parameter"), "{query}");
         }
-        for url in ["x://h/db#user=a", "x://h/db&user=a", "x://h/db;user=a"] {
+        for url in ["x://h/db#usr=a", "x://h/db&user=a", "x://h/db;user=a"] {
             assert!(StoreUrl::new(url).reject_unknown_parameters(&["user"]).is_err(), "{url}");
         }
         assert_eq!(StoreUrl::new("x://ann:a;user=b@h/db").reject_unknown_parameters(&["user"]), Ok(()));

@@ -121,7 +121,7 @@ impl RedisStore {
     /// `?sentinel_user=name&sentinel_pass=password`.
     ///
     /// Parameters of the URL override the [settings](RedisSettings) of the same name, as in `?replicas=1&window=1h`.
-    /// `namespace=shop` separates the records from those of other applications. An unknown parameter causes a warning.
+    /// `namespace=shop` separates the records from those of other applications. An unknown parameter is an error.
     ///
     /// # Errors
     ///
