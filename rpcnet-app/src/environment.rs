@@ -25,8 +25,8 @@ const PREFIX: &str = "RPCNET_";
 
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
 
-/// The longest word in a host name without a domain. A key or a generated password is longer.
-const HOST_WORD_BYTES_MAX: usize = 31;
+/// The length of the shortest key or generated password: 128 bits in hexadecimal digits.
+const SECRET_BYTES_MIN: usize = 32;
 
 /// With the notice of 2 s and the time to leave, the shutdown fits into the 30 s that Kubernetes waits by default.
 const DRAIN_SECONDS_DEFAULT: u32 = 20;
@@ -331,13 +331,13 @@ fn parse_limit(entry: &str) -> Result<LimitOverride, &'static str> {
     }
 }
 
+/// A last label that is as long as a secret must consist of shorter words in lower case, as the name of a pod does.
 fn is_host_name(text: &str) -> bool {
-    let has_domain = text.contains('.');
+    let last_label = text.rsplit('.').next().unwrap_or_default();
+    let is_word = |word: &str| word.len() < SECRET_BYTES_MIN && !word.contains(char::is_uppercase);
 
-    text.split(['.', '-', '_']).all(|word| {
-        word.bytes().all(|byte| byte.is_ascii_alphanumeric())
-            && (has_domain || word.len() <= HOST_WORD_BYTES_MAX)
-    })
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+        && (last_label.len() < SECRET_BYTES_MIN || last_label.split('-').all(is_word))
 }
 
 fn is_method_pattern(text: &str) -> bool {
@@ -364,4 +364,23 @@ fn invalid(name: &'static str, expected: &str) -> StartError {
 
 fn invalid_entry(name: &'static str, position: usize, expected: &str) -> StartError {
     StartError::Variable { name, problem: format!("entry {position}: write {expected}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_host_name;
+
+    #[test]
+    fn resolves_the_names_of_hosts_but_no_secrets() {
+        let hex = "5a1e".repeat(8);
+
+        for name in ["ORDERS-1", "orders-worker-production-7d9f8b6c5d-x2k4q", &format!("{hex}.internal")] {
+            assert!(is_host_name(name), "{name}");
+        }
+        for secret in
+            [&hex, &format!("hvs.{hex}"), "q_Zk3vT-8LmWx0_Rb5NcYe7HsUa2-Gd9JfPo4Vi1KwE", "redis://:a@db"]
+        {
+            assert!(!is_host_name(secret), "{secret}");
+        }
+    }
 }

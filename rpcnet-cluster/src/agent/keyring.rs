@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn file_errors_contain_the_path_and_the_cause() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("keys");
+        let path = dir.path().join("gossip.keys");
         let error = Keyring::from_file(&path).unwrap_err().to_string();
         assert!(error.contains(&path.display().to_string()), "{error}");
         std::fs::write(&path, "x").unwrap();

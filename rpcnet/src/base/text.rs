@@ -100,7 +100,7 @@ pub fn shown_path(path: &Path, setting: &str) -> PathBuf {
         return path.to_owned();
     }
 
-    folder.join(format!("<hidden: {setting} needs a path, and not the content of a file>"))
+    folder.join(format!("<hidden: {setting} needs a path of an existing file, and not its content>"))
 }
 
 fn is_file_name(path: &Path) -> bool {
@@ -178,7 +178,7 @@ mod tests {
             "redis://:hunter2@db.local",
             "postgres://db/shop?password=hunter.2",
         ] {
-            let hidden = folder.join("<hidden: `key` needs a path, and not the content of a file>");
+            let hidden = folder.join("<hidden: `key` needs a path of an existing file, and not its content>");
             assert_eq!(shown_path(&folder.join(secret), "`key`"), hidden);
         }
     }
