@@ -44,8 +44,10 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: RPCNET_MONITORING_TOKEN
               valueFrom: { secretKeyRef: { name: compute, key: monitoring.token } }
-            - name: RPCNET_CLUSTER # optional, because a running cluster must keep its name
-              valueFrom: { configMapKeyRef: { name: compute-cluster, key: name, optional: true } }
+            - name: RPCNET_CLUSTER
+              valueFrom: { configMapKeyRef: { name: compute-cluster, key: name } }
+            - name: RPCNET_STORE
+              valueFrom: { secretKeyRef: { name: compute-store, key: url } }
             - { name: RPCNET_GOSSIP_ADDRESS, value: "[$(POD_IP)]:7946" } # the brackets work for IPv4 and IPv6
             - { name: RPCNET_RPC_ADDRESS, value: "[::]:7001" } # `kubectl port-forward` needs the loopback interface
             - { name: RPCNET_HTTP_ADDRESS, value: "[::]:9090" }

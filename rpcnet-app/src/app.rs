@@ -3,13 +3,14 @@
 use std::{convert::Infallible, fmt, io};
 
 use rpcnet::{
-    AnyChannel, DrainReport, Server, Service,
+    AnyChannel, DrainReport, MissingSettings, Server, Service,
     transport::{BoxFuture, tls::Tls},
 };
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use rpcnet_http::HttpServer;
 
 use crate::{
+    access::{Access, Rule},
     components::Components,
     discovery,
     error::StartError,
@@ -38,9 +39,8 @@ pub struct App {
     components: Components,
     #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only PostgreSQL has a typed store"))]
     store: TypedStore,
-    /// The methods and callers of each rule. They are added last, because a rule can come before its service.
-    access_rules: Vec<(String, Vec<String>)>,
-    /// The name, the count and the methods of each group of slots. They are added last too.
+    access: Access,
+    /// The name, the count and the methods of each group of slots. They are added last, because they can come before their service.
     slots: Vec<(String, usize, Vec<String>)>,
     /// The patterns of `without_automatic_limit`.
     unlimited: Vec<String>,
@@ -58,6 +58,7 @@ impl App {
         mut components: Components,
         store: TypedStore,
         signals: Option<Signals>,
+        access: Access,
     ) -> Self {
         components.add_services(worker.iter().flat_map(|worker| worker.server.service_names()));
 
@@ -66,7 +67,7 @@ impl App {
             parts,
             components,
             store,
-            access_rules: Vec::new(),
+            access,
             slots: Vec::new(),
             unlimited: Vec::new(),
             servers: Vec::new(),
@@ -194,8 +195,11 @@ impl App {
     }
 
     /// Adds an access rule for RPC and HTTP: only `callers` may call `methods`. See
-    /// [`ServerBuilder::allow`](rpcnet::ServerBuilder::allow) for the patterns. **A method without a rule is open to every client
-    /// with a valid certificate.**
+    /// [`ServerBuilder::allow`](rpcnet::ServerBuilder::allow) for the patterns.
+    ///
+    /// An app without rules is open to every client with a valid certificate or token. **If it has any rule, each of its methods needs
+    /// one**, also each method that its HTTP port [forwards](rpcnet_http::HttpServerBuilder::forwarded_services). Otherwise
+    /// [`run`](Self::run) returns an error with the lines to add. Only the components that this process runs count.
     ///
     /// Without TLS, the rules apply to the names of the HTTP port's [tokens](rpcnet_http::HttpServerBuilder::bearer_tokens), or else to
     /// the identity that a layer sets. A restricted method rejects callers without an identity, with one exception for development:
@@ -203,7 +207,14 @@ impl App {
     /// warning. If such a worker has other addresses or `RPCNET_ALLOW_PLAINTEXT`, [`run`](Self::run) returns an error.
     pub fn allow<'a>(mut self, methods: &str, callers: impl IntoIterator<Item = &'a str>) -> Self {
         let callers = callers.into_iter().map(|caller| caller.trim().to_owned());
-        self.access_rules.push((methods.trim().to_owned(), callers.collect()));
+        self.access.rules.push(Rule { methods: methods.trim().to_owned(), callers: Some(callers.collect()) });
+        self
+    }
+
+    /// Adds an access rule that opens `methods` to every client that the ports accept, also to one without an identity. See
+    /// [`ServerBuilder::allow_anyone`](rpcnet::ServerBuilder::allow_anyone).
+    pub fn allow_anyone(mut self, methods: &str) -> Self {
+        self.access.rules.push(Rule { methods: methods.trim().to_owned(), callers: None });
         self
     }
 
@@ -321,7 +332,8 @@ impl App {
     /// # Errors
     ///
     /// Returns an error before it serves if the worker has neither a service nor a component, or if a service, an access rule or its slots
-    /// are invalid.
+    /// are invalid. [`StartError::Missing`] lists the settings that its methods lack, such as a store or an access rule.
+    /// It also fails if the store is unavailable, or if another cluster has become its owner since `bind`.
     /// Returns an error after the shutdown if a [job](Self::job) or a [server](Self::serve) has failed.
     pub async fn run(self) -> Result<DrainReport, StartError> {
         // Boxed, so that the crates that await this future do not compile it again.
@@ -353,9 +365,9 @@ impl App {
     pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<DrainReport, StartError> {
         let mut completed = self.complete_server();
         if completed.is_ok()
-            && let Some(prepared) = self.worker.as_ref().map(|worker| worker.server.prepare_store())
+            && let Some(prepared) = self.worker.as_ref().map(Worker::prepare_store)
         {
-            completed = prepared.await.map_err(StartError::Server);
+            completed = prepared.await;
         }
         if let Err(error) = completed {
             self.parts.close().await;
@@ -383,21 +395,23 @@ impl App {
         }
         self.components.check()?;
 
+        let has_unused_rules = !self.access.rules.is_empty() && !self.parts.http.forwards_calls();
         match &mut self.worker {
-            None if self.access_rules.is_empty() && self.slots.is_empty() && self.unlimited.is_empty() => {
-                Ok(())
-            }
-            None => Err(StartError::NoServer),
+            None if !has_unused_rules && self.slots.is_empty() && self.unlimited.is_empty() => {}
+            None => return Err(StartError::NoServer),
             // `bind` precedes the components, so a program cannot know whether the selected ones have a service.
             Some(worker) if !worker.server.has_own_methods() && !self.components.are_used() => {
-                Err(StartError::NoService)
+                return Err(StartError::NoService);
             }
             Some(worker) => {
                 self.parts.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
-                discovery::serve_feed(&mut worker.server, &self.parts.node, &mut self.access_rules);
+                discovery::serve_feed(&mut worker.server, &self.parts.node, &mut self.access.rules);
                 worker.set_limits(&self.slots, &self.unlimited)?;
-                worker.add_access_rules(&self.access_rules)
             }
         }
+
+        let mut missing = self.access.apply(self.worker.as_mut(), &self.parts.http)?;
+        missing.extend(self.worker.iter().flat_map(Worker::missing_store));
+        Ok(MissingSettings::check(missing)?)
     }
 }

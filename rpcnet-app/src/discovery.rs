@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
-    Channel, Code, Codec, Identity, Server,
+    Channel, Code, Codec, Identity, Server, ServerBuilder,
     transport::Transport,
     workspace::{OtherWorkers, service_of, task},
 };
@@ -14,6 +14,11 @@ use rpcnet_cluster::{
 };
 use sync_wrapper::SyncWrapper;
 
+use crate::{
+    access::{FEED_METHOD, Rule},
+    error::StartError,
+};
+
 /// The value of [`DRAINING_TAG`] until a worker serves.
 const STARTING: &str = "starting";
 
@@ -23,24 +28,26 @@ const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(2);
 /// The interval of the check for a load balancer. DNS lists a new worker within this time.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The name of the registry feed in access rules.
-const FEED_METHOD: &str = "rpcnet/feed";
-
 /// Creates the registry of an app without gossip.
 pub(crate) type Source = SyncWrapper<Box<dyn FnOnce(Arc<dyn Transport>, Balancer) -> WorkerRegistry + Send>>;
 
 pub(crate) fn static_source(names: String) -> Source {
     SyncWrapper::new(Box::new(|transport, balancer| {
+        let cluster_name = balancer.configured_cluster_name().map(str::to_owned);
         let list = WorkerRegistry::static_list([names]).share_request_ids();
         let registry = list.transport(Arc::clone(&transport)).balancing(balancer).build();
 
-        task::spawn(warn_about_unlisted_peers(registry.clone(), transport));
+        task::spawn(warn_about_unlisted_peers(registry.clone(), transport, cluster_name));
         registry
     }))
 }
 
 /// Warns once. A load balancer looks like a single worker, so request ids would reach any of its workers.
-async fn warn_about_unlisted_peers(registry: WorkerRegistry, transport: Arc<dyn Transport>) -> Option<()> {
+async fn warn_about_unlisted_peers(
+    registry: WorkerRegistry,
+    transport: Arc<dyn Transport>,
+    cluster_name: Option<String>,
+) -> Option<()> {
     registry.wait_until_fresh().await;
     let listed = registry.weak_workers();
     drop(registry);
@@ -52,6 +59,7 @@ async fn warn_about_unlisted_peers(registry: WorkerRegistry, transport: Arc<dyn 
         if let Some(&addr) = addrs.first()
             && let Ok(channel) = Channel::builder(addr)
                 .transport(Arc::clone(&transport))
+                .optional_cluster_name(cluster_name.as_deref())
                 .skip_starting_server()
                 .connect()
                 .await
@@ -89,16 +97,23 @@ async fn count_replicas(channel: Channel) -> Option<usize> {
     Some(peers.filter(|peer| worker.is_none_or(|worker| worker.services() == peer.services())).count())
 }
 
+/// Gives a server the name of its node's cluster. With another name, the worker would be ready, and get no call.
+pub(crate) fn announce_cluster(server: ServerBuilder, name: &str) -> Result<ServerBuilder, StartError> {
+    if let Some(other) = server.configured_cluster_name().filter(|other| *other != name) {
+        let problem = format!(
+            "the app belongs to the cluster `{name}`, but `with_server` names `{other}`; remove `cluster_name` there, and set \
+             RPCNET_CLUSTER={other}"
+        );
+        return Err(StartError::Variable { name: "RPCNET_CLUSTER", problem });
+    }
+    Ok(server.cluster_name(name))
+}
+
 /// Adds the registry feed to a worker. Without a rule of its own, it gets the callers of `rpcnet/members`, which has the same data.
 /// Layers always see that name, so that a layer that guards it guards both methods.
-pub(crate) fn serve_feed(
-    server: &mut Server,
-    node: &ClusterMembership,
-    rules: &mut Vec<(String, Vec<String>)>,
-) {
-    // Such a node serves neither method, but the same program must run with and without gossip.
+pub(crate) fn serve_feed(server: &mut Server, node: &ClusterMembership, rules: &mut Vec<Rule>) {
     if !node.has_gossip() {
-        return rules.retain(|(method, _)| method != FEED_METHOD && method != MEMBERS_METHOD);
+        return;
     }
 
     // This fails if the program serves the feed itself, with its own rules.
@@ -106,9 +121,10 @@ pub(crate) fn serve_feed(
         return;
     }
 
-    if rules.iter().all(|(method, _)| method != FEED_METHOD) {
-        let of_members = rules.iter().filter(|(method, _)| method == MEMBERS_METHOD);
-        let copies = Vec::from_iter(of_members.map(|(_, callers)| (FEED_METHOD.to_owned(), callers.clone())));
+    if rules.iter().all(|rule| rule.methods != FEED_METHOD) {
+        let of_members = rules.iter().filter(|rule| rule.methods == MEMBERS_METHOD);
+        let copies =
+            Vec::from_iter(of_members.map(|rule| Rule { methods: FEED_METHOD.to_owned(), ..rule.clone() }));
         rules.extend(copies);
     }
 }

@@ -53,8 +53,8 @@ pub(crate) struct Environment {
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) store_url: Option<String>,
     pub(crate) monitoring_token: Option<String>,
+    pub(crate) call_token: Option<String>,
     pub(crate) drain_timeout: Duration,
-    pub(crate) replay_until_expiry: bool,
     pub(crate) method_limits: Vec<LimitOverride>,
     /// Variables with the prefix that have no meaning, and are probably misspelled.
     unknown_names: Vec<String>,
@@ -85,13 +85,20 @@ impl Environment {
             return Err(StartError::Variable { name: "RPCNET_WORKERS", problem: problem.to_owned() });
         }
 
+        // Staging and production would get the same name.
+        let cluster_name = vars.text("RPCNET_CLUSTER")?;
+        if cluster_name.as_deref().is_some_and(has_placeholder) {
+            let problem = "it has a placeholder that was not replaced; define its variable first".to_owned();
+            return Err(StartError::Variable { name: "RPCNET_CLUSTER", problem });
+        }
+
         Ok(Self {
             seeds,
             rpc_seeds,
             workers,
             security_file: vars.text("RPCNET_SECURITY")?,
             allow_plaintext: vars.flag("RPCNET_ALLOW_PLAINTEXT")?,
-            cluster_name: vars.text("RPCNET_CLUSTER")?,
+            cluster_name,
             cluster_size: vars
                 .parse("RPCNET_CLUSTER_SIZE", "the most nodes that run at once, such as `3`")?,
             rpc_address: vars.addresses("RPCNET_RPC_ADDRESS")?.unwrap_or_else(|| format!("{gossip_host}:0")),
@@ -104,8 +111,8 @@ impl Environment {
             tags: vars.tags("RPCNET_TAGS")?,
             store_url: vars.text("RPCNET_STORE")?,
             monitoring_token: vars.text("RPCNET_MONITORING_TOKEN")?,
+            call_token: vars.text("RPCNET_CALL_TOKEN")?,
             drain_timeout: Duration::from_secs(drain_seconds.unwrap_or(DRAIN_SECONDS_DEFAULT).into()),
-            replay_until_expiry: vars.flag("RPCNET_REPLAY_UNTIL_EXPIRY")?,
             method_limits: vars.method_limits("RPCNET_METHOD_LIMITS")?,
             unknown_names: vars.unread.into_keys().collect(),
             doubts: vars.doubts,
@@ -135,14 +142,16 @@ impl Environment {
         }
     }
 
-    pub(crate) fn warn_if_cluster_is_replaced(&self, cluster: &str) {
-        if let Some(ignored) = self.cluster_name.as_deref().filter(|name| *name != cluster) {
-            tracing::warn!(
-                cluster,
-                ignored,
-                "`with_node` has replaced RPCNET_CLUSTER; set the name of the cluster in one place"
-            );
+    /// One program runs in staging and in production. If its code replaced the variable, both would have the same name.
+    pub(crate) fn check_cluster_name(&self, in_code: &str) -> Result<(), StartError> {
+        if self.cluster_name.as_deref().is_none_or(|name| name == in_code) {
+            return Ok(());
         }
+
+        let problem = format!(
+            "`with_node` sets another name, {in_code:?}; set the name in one place. A cluster that already runs has the name in the code"
+        );
+        Err(StartError::Variable { name: "RPCNET_CLUSTER", problem })
     }
 
     pub(crate) fn warn_if_size_is_replaced(&self, rule: &QuorumRule) {
@@ -178,9 +187,7 @@ fn is_from_kubernetes(name: &str, value: &OsStr) -> bool {
 /// Finds a placeholder or a comment, which a template or the reader of a file should have removed. The result lacks the value, which can
 /// be a secret.
 fn leftover_syntax(value: &str) -> Option<&'static str> {
-    let has_pair = |(start, end)| value.split_once(start).is_some_and(|(_, rest)| rest.contains(end));
-
-    if [("$(", ")"), ("${", "}"), ("{{", "}}")].into_iter().any(has_pair) {
+    if has_placeholder(value) {
         Some(
             "seems to have a placeholder that was not replaced, so all processes get the same text; define its variable first",
         )
@@ -189,6 +196,11 @@ fn leftover_syntax(value: &str) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+fn has_placeholder(value: &str) -> bool {
+    let has_pair = |(start, end)| value.split_once(start).is_some_and(|(_, rest)| rest.contains(end));
+    [("$(", ")"), ("${", "}"), ("{{", "}}")].into_iter().any(has_pair)
 }
 
 /// The variables with the prefix.

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use rpcnet::{BindError, Status, store::StoreError};
+use rpcnet::{BindError, MissingSettings, Status, store::StoreError};
 use rpcnet_cluster::{JoinError, SecurityError};
 use rpcnet_http::HttpError;
 
@@ -21,6 +21,9 @@ pub enum StartError {
         /// The problem and its fix.
         problem: String,
     },
+    /// The process lacks settings for a safe start, such as the name of its cluster. The message lists all lines to add.
+    #[error(transparent)]
+    Missing(#[from] MissingSettings),
     /// The file in `RPCNET_SECURITY`, or a file that it names, cannot be used.
     #[error("cannot load RPCNET_SECURITY: {0}")]
     Security(SecurityError),
@@ -54,13 +57,14 @@ pub enum StartError {
         "this worker has no service; add one with `service`, or use `join` instead of `bind` if it only calls others"
     )]
     NoService,
-    /// A service, an access rule or a group of slots was added to an app without a server.
+    /// A service or a group of slots was added to an app without a server, or an access rule to one that forwards no calls either.
     #[error("this app has no server for its services, access rules and slots; use `bind` instead of `join`")]
     NoServer,
-    /// The worker has access rules and is open to other hosts, but its clients have no identity.
+    /// The worker or gateway has access rules and is open to other hosts, but its clients have no identity.
     #[error(
-        "the access rules would reject all calls, because clients have no identity without TLS; set RPCNET_SECURITY, give \
-         the HTTP port `bearer_tokens`, or remove `allow`"
+        "the access rules would reject all calls, because clients have no identity without TLS; set RPCNET_SECURITY or \
+         RPCNET_CALL_TOKEN, give the HTTP port `bearer_tokens`, or call `authenticated` on its service before `run`; remove `allow` only \
+         if each client may call each method"
     )]
     RulesWithoutTls,
     /// The worker has a quorum gate, but takes its workers from another source than gossip.
@@ -129,7 +133,6 @@ fn node_hint(error: &JoinError) -> &'static str {
         JoinError::Resolve { .. } | JoinError::AddrInUse { .. } | JoinError::Bind { .. } => {
             " (see RPCNET_GOSSIP_ADDRESS)"
         }
-        JoinError::PlaintextNotAllowed { .. } => SECURITY_HINT,
         JoinError::NoGossipKey => {
             "; set RPCNET_SECURITY to the file of a worker, or of a client for `join`; to only call workers, use `connect`"
         }

@@ -88,22 +88,27 @@
 // `environment` reads the variables, `builder` opens the ports and joins, and `app` collects the services and `jobs` of the selected
 // `components`. `background` runs their checks, tasks and jobs, and orders the end of the jobs.
 //
+// `deployment` has the settings without which an app does not start.
+//
 // `run` has the order in which `worker`, `readiness` and the jobs start and stop, and `signals` the cases in which an app ends its process.
 // While a worker starts or stops, `dispatch/own_components.rs` of `rpcnet-cluster` decides which calls go to its own components.
 //
 // `discovery` adds the registry feed for callers. An app without gossip still has a node for its tags and readiness, alone on a network in
 // memory. `testkit` runs apps in a `TestCluster`.
 
+mod access;
 mod app;
 mod background;
 mod builder;
 mod components;
+mod deployment;
 mod discovery;
 mod environment;
 mod error;
 mod jobs;
 pub mod prelude;
 mod process;
+mod quorum;
 mod readiness;
 mod run;
 mod signals;

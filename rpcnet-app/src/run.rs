@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1. the jobs | 1. the tasks, once no resumable stream can depend on them |
 //! | 2. the readiness checks, until they pass | 2. the RPC server and the program's servers, after the notice |
-//! | 3. the RPC server | 3. the node, and the jobs of the components that can call other ones |
+//! | 3. the RPC server, and with a fixed size the first quorum | 3. the node, and the jobs of the components that can call other ones |
 //! | 4. the program's servers and the tasks | 4. the HTTP port and the remaining jobs |
 //!
 //! If the program has servers, or the HTTP port forwards calls, that port stops in step 2.
@@ -13,7 +13,7 @@
 
 use std::{convert::Infallible, future::pending, pin::pin, time::Duration};
 
-use rpcnet::{DrainReport, ServerHandle};
+use rpcnet::{Address, DrainReport, ServerHandle};
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use rpcnet_http::HttpServer;
 use tokio::{
@@ -27,8 +27,9 @@ use crate::{
     components::Components,
     error::StartError,
     jobs::{Job, RunningJobs},
+    quorum::announce_with_quorum,
     readiness::Readiness,
-    worker::{OwnServices, StartedWorker, Worker, is_loopback},
+    worker::{OwnServices, StartedWorker, Worker},
 };
 
 /// The time that the HTTP port has to send its last responses, after all calls have ended.
@@ -55,7 +56,8 @@ pub(crate) struct Parts {
 
 /// The work that runs while the app serves.
 struct Foreground<'a> {
-    servers: Vec<Job>,
+    /// `None` if the worker stops before it was ready. Neither the servers nor the tasks of the program start then.
+    servers: Option<Vec<Job>>,
     tasks: &'a mut Tasks,
     own: Option<&'a OwnServices>,
 }
@@ -92,9 +94,13 @@ impl Parts {
         let mut stop = pin!(stop_or_failure(stop, &failure));
         let starting = self.wait_until_ready(worker.as_mut(), own.as_ref(), &readiness, &mut stop);
         let is_ready = beside(&mut checks, starting).await;
-        self.http.set_starting(!is_ready);
 
-        let work = Foreground { servers, tasks: &mut tasks, own: own.as_ref() };
+        // A handler can call `require_quorum`, so each worker with a size counts as gated.
+        let announce =
+            worker.as_mut().filter(|_| self.node.has_fixed_size()).map(StartedWorker::take_announcement);
+        self.http.set_starting(!is_ready || announce.is_some());
+
+        let mut work = Foreground { servers: Some(servers), tasks: &mut tasks, own: own.as_ref() };
         let stop = beside(checks, stop);
         let (report, deadline) = match worker {
             _ if !is_ready => {
@@ -103,7 +109,22 @@ impl Parts {
                 (DrainReport::default(), Instant::now() + self.drain_timeout)
             }
             Some(worker) => {
-                let serve = |server| self.serve(Some(server), work, stop, &failure);
+                let failure = &failure;
+                let serve = |server| async move {
+                    let mut stop = pin!(stop);
+                    let early = match announce {
+                        Some(announce) => {
+                            announce_with_quorum(&self.node, &self.http, announce, &mut stop).await
+                        }
+                        None => None,
+                    };
+
+                    if early.is_some() {
+                        work.servers = None;
+                    }
+                    let stop = async { if let Some(early) = early { early } else { stop.await } };
+                    self.serve(Some(server), work, stop, failure).await
+                };
                 Box::pin(worker.serve_during(serve)).await
             }
             None => Box::pin(self.serve(None, work, stop, &failure)).await,
@@ -160,8 +181,11 @@ impl Parts {
         stop: impl Future<Output = Stop>,
         failure: &Failure,
     ) -> (DrainReport, Instant) {
-        let servers = RunningJobs::start(servers, recorder(failure));
-        tasks.start_those_of_program();
+        let was_ready = servers.is_some();
+        let servers = RunningJobs::start(servers.unwrap_or_default(), recorder(failure));
+        if was_ready {
+            tasks.start_those_of_program();
+        }
         let cancel_tasks = tasks.cancel_unless_followed(own);
         if let Some(own) = own {
             own.state.leave_to_cluster();
@@ -221,8 +245,8 @@ impl Parts {
     /// Returns whether no call runs, and no member, caller or load balancer can be about to send one.
     fn is_unused(&self, server: &ServerHandle) -> bool {
         let [own_node] = &self.node.visible_nodes()[..] else { return false };
-        let is_local = own_node.rpc_addr.is_some_and(|addr| is_loopback(&addr.into()))
-            && is_loopback(&self.http.local_addr());
+        let is_local = own_node.rpc_addr.is_some_and(|addr| Address::from(addr).is_loopback())
+            && self.http.local_addr().is_loopback();
         let is_unlisted = self.node.has_gossip() && !self.http.has_readiness_probes();
 
         // The services of one app call each other through its port.

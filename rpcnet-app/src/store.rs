@@ -17,6 +17,11 @@ pub(crate) struct TypedStore {
 pub(crate) async fn add_store(
     server: ServerBuilder,
     url: &str,
+    #[cfg_attr(
+        not(feature = "postgres"),
+        expect(unused_variables, reason = "only PostgreSQL has a default")
+    )]
+    is_secured: bool,
 ) -> Result<(ServerBuilder, TypedStore), StartError> {
     let (scheme, _) = url.split_once([':', '?']).unwrap_or((url, ""));
     let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
@@ -39,7 +44,10 @@ pub(crate) async fn add_store(
         _ if is_redis => Err(missing_feature("redis")),
         #[cfg(feature = "postgres")]
         "postgres" | "postgresql" => {
-            let store = rpcnet_postgres::PostgresStore::connect(url, Default::default()).await;
+            let store = match is_secured {
+                true => rpcnet_postgres::PostgresStore::connect_secured(url, Default::default()).await,
+                false => rpcnet_postgres::PostgresStore::connect(url, Default::default()).await,
+            };
             let store = store.map_err(StartError::Store)?;
             return Ok((server.store(store.clone()), TypedStore { postgres: Some(store) }));
         }
@@ -71,20 +79,6 @@ pub(crate) fn are_limits_replaced(url: &str, earlier: CacheLimits, server: &Serv
 /// Returns whether the store can have records of an earlier process that no other worker can read.
 pub(crate) fn has_own_records(store: &dyn RecordStore) -> bool {
     store.renew_interval().is_none() && store.stats().is_none_or(|stats| stats.entries > 0)
-}
-
-/// Logs a warning if another cluster has used the store last. Each would answer calls with the responses of the other one.
-pub(crate) async fn warn_if_shared(store: &dyn RecordStore, cluster: &str) {
-    match store.replace_cluster_name(cluster).await {
-        Ok(Some(other)) if other != cluster => tracing::warn!(
-            cluster,
-            other,
-            "another cluster uses the same records: a keyed call gets its response if the method, the caller and the request id are \
-             equal; give each application its own `namespace` in the URL of the store"
-        ),
-        Ok(_) => {}
-        Err(error) => tracing::debug!(%error, "cannot record the name of the cluster in the store"),
-    }
 }
 
 /// Returns a URL without its parameters, and the limits that they set.

@@ -3,10 +3,10 @@
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use rpcnet::{
-    Address, DrainReport, Idempotency, MethodLoad, Server, ServerHandle,
+    BindError, DrainReport, Idempotency, MethodLoad, Server, ServerHandle,
     schema::Schema,
     transport::BoxFuture,
-    workspace::{AnonymousCalls, DurableHost, LimitOverride, OwnPort, service_of},
+    workspace::{AnonymousCalls, DurableHost, LimitOverride, MissingSetting, OwnPort, service_of},
 };
 use rpcnet_cluster::{ClusterMembership, OwnComponents, ResilientClient, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;
@@ -30,6 +30,7 @@ const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Worker {
     pub(crate) server: Server,
     clients: Clients,
+    is_deployed: bool,
     /// Whether its store is one for several workers.
     shares_records: bool,
     _membership: LeaveOnDrop,
@@ -39,8 +40,9 @@ pub(crate) struct Worker {
 pub(crate) struct StartedWorker<'a> {
     handle: ServerHandle,
     serving: BoxFuture<'static, ()>,
-    /// Announces the services, and opens the port.
-    open: BoxFuture<'a, ()>,
+    /// Announces the services.
+    announce: BoxFuture<'a, ()>,
+    opener: oneshot::Sender<()>,
     _membership: LeaveOnDrop,
 }
 
@@ -81,6 +83,7 @@ impl Worker {
         server: Server,
         node: &ClusterMembership,
         clients: Clients,
+        is_deployed: bool,
         shares_records: bool,
         limit_overrides: Vec<LimitOverride>,
     ) -> Self {
@@ -90,7 +93,28 @@ impl Worker {
         settings.trusts_anonymous_on_behalf = matches!(clients, Clients::AnonymousOnThisHost);
         drop(settings);
 
-        Self { server, clients, shares_records, _membership: LeaveOnDrop(node.clone()) }
+        Self { server, clients, is_deployed, shares_records, _membership: LeaveOnDrop(node.clone()) }
+    }
+
+    /// Returns the lines that the worker lacks for the records of its methods.
+    pub(crate) fn missing_store(&self) -> Vec<MissingSetting> {
+        if self.is_deployed { self.server.missing_store() } else { Vec::new() }
+    }
+
+    /// Creates the table of open requests, and makes the cluster of a deployed worker the owner of the store.
+    pub(crate) fn prepare_store(&self) -> BoxFuture<'static, Result<(), StartError>> {
+        let prepare = self.server.prepare_store();
+        let claim = self.is_deployed.then(|| self.server.claim_store());
+
+        Box::pin(async move {
+            prepare.await.map_err(StartError::Server)?;
+            let Some(claim) = claim else { return Ok(()) };
+
+            claim.await.map_err(|error| match error {
+                BindError::Missing(missing) => StartError::Missing(missing),
+                error => StartError::Server(error),
+            })
+        })
     }
 
     pub(crate) fn set_limits(
@@ -108,27 +132,16 @@ impl Worker {
         self.server.without_automatic_limit(unlimited).map_err(StartError::Server)
     }
 
-    pub(crate) fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {
-        for (methods, callers) in rules {
-            self.server.allow(methods, callers.iter().map(String::as_str)).map_err(StartError::Server)?;
-        }
-
-        match self.clients {
-            _ if rules.is_empty() => {}
-            Clients::WithCertificates => {}
-            Clients::IdentifiedByHttp => {
-                self.server.worker_settings().anonymous_calls = AnonymousCalls::RejectedAfterLayers;
-            }
-            Clients::AnonymousOnThisHost => {
-                self.server.worker_settings().anonymous_calls = AnonymousCalls::Accepted;
-                warn!(
-                    "the access rules are off for callers without an identity, so all programs on this host can call all \
-                     methods unless a layer rejects them; set RPCNET_SECURITY"
-                );
-            }
+    /// Sets and returns how the access rules treat a call without an identity.
+    pub(crate) fn set_anonymous_calls(&self) -> Result<AnonymousCalls, StartError> {
+        let treatment = match self.clients {
+            Clients::WithCertificates => AnonymousCalls::Rejected,
+            Clients::IdentifiedByHttp => AnonymousCalls::RejectedAfterLayers,
+            Clients::AnonymousOnThisHost => AnonymousCalls::Accepted,
             Clients::Anonymous => return Err(StartError::RulesWithoutTls),
-        }
-        Ok(())
+        };
+        self.server.worker_settings().anonymous_calls = treatment;
+        Ok(treatment)
     }
 
     /// Completes the server without opening its port. Components can call it before that.
@@ -160,7 +173,7 @@ impl Worker {
             _ => (Box::pin(server.serve()), None),
         };
 
-        let open = async move {
+        let announce = async move {
             // In this order, no client sees a worker that accepts calls and has not announced its services.
             announce.await;
             node.remove_tag(DRAINING_TAG).await;
@@ -172,9 +185,8 @@ impl Worker {
                 page = http.url().map(tracing::field::display),
                 "worker is ready"
             );
-            let _ = opener.send(());
         };
-        (StartedWorker { handle, serving, open: Box::pin(open), _membership }, own)
+        (StartedWorker { handle, serving, announce: Box::pin(announce), opener, _membership }, own)
     }
 
     fn complete_settings(
@@ -204,7 +216,12 @@ impl Worker {
     }
 }
 
-impl StartedWorker<'_> {
+impl<'a> StartedWorker<'a> {
+    /// Leaves the announcement of the services to the caller, so that the port can open before it.
+    pub(crate) fn take_announcement(&mut self) -> BoxFuture<'a, ()> {
+        std::mem::replace(&mut self.announce, Box::pin(async {}))
+    }
+
     /// Continues the durable requests of the components that are ready, while the future is polled. Only for a worker with
     /// [`OwnServices`]: any other one opens its port at the first poll.
     pub(crate) async fn run_closed(&mut self) -> Infallible {
@@ -218,8 +235,9 @@ impl StartedWorker<'_> {
         self,
         lifetime: impl FnOnce(ServerHandle) -> F,
     ) -> (DrainReport, T) {
-        let Self { handle, serving, open, _membership } = self;
-        open.await;
+        let Self { handle, serving, announce, opener, _membership } = self;
+        announce.await;
+        let _ = opener.send(());
 
         let ((), output) = tokio::join!(serving, lifetime(handle));
         info!(calls_aborted = output.0.calls_aborted, "worker has stopped");
@@ -314,8 +332,4 @@ impl Drop for LeaveOnDrop {
             runtime.spawn(async move { node.leave().await });
         }
     }
-}
-
-pub(crate) fn is_loopback(address: &Address) -> bool {
-    address.socket_addr().is_some_and(|addr| addr.ip().to_canonical().is_loopback())
 }

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use clap::{Arg, ArgMatches, arg};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
-    Address, CallError, CallInvoker, CallOptions, Channel, Codec, ConnectError, Executed, Reason, Status,
+    Address, CallError, CallInvoker, CallOptions, Channel, CloseReason, Codec, ConnectError, Executed,
+    Reason, Status,
     workspace::{NotLoopback, Sentence},
 };
 use rpcnet_cluster::{
@@ -38,15 +39,12 @@ const FALLBACK_NODES_MAX: usize = 4;
 
 /// Returns the arguments of all commands that read a cluster.
 pub(crate) fn arguments() -> Vec<Arg> {
-    let own = [
-        arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas. Of the variables, RPCNET_RPC_SEEDS comes first")
-            .env("RPCNET_SEEDS")
-            .hide_env_values(true),
-        arg!(--cluster <NAME> "The name of the cluster, if it is not `rpcnet`").env("RPCNET_CLUSTER"),
-    ];
-    let own = own.map(|argument| argument.help_heading("Connection"));
+    let seeds = arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas. Of the variables, RPCNET_RPC_SEEDS comes first")
+        .env("RPCNET_SEEDS")
+        .hide_env_values(true)
+        .help_heading("Connection");
 
-    [arg!(--json "Prints JSON for scripts")].into_iter().chain(own).chain(connection::arguments()).collect()
+    [arg!(--json "Prints JSON for scripts"), seeds].into_iter().chain(connection::arguments()).collect()
 }
 
 /// Returns the argument of commands that have no other positional one.
@@ -119,11 +117,15 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Returns a description of the conflict if the node is known to be in another cluster.
-    fn conflict_with(&self, expected: Option<&str>) -> Option<String> {
-        let (own, expected) =
-            self.cluster.as_deref().zip(expected).filter(|(own, expected)| own != expected)?;
-        Some(format!("{} belongs to the cluster `{own}`, and not to `{expected}`", self.seen_by))
+    /// Returns an error if the node is known to be in another cluster. A gossip port has no name in its hello, nor has release 0.2.5.
+    fn check_cluster(&self, address: &Address, expected: Option<&str>) -> Result<(), ConnectError> {
+        match self.cluster.as_deref().zip(expected) {
+            Some((theirs, ours)) if theirs != ours => {
+                let reason = CloseReason::OtherCluster { theirs: theirs.to_owned(), ours: ours.to_owned() };
+                Err(ConnectError::Handshake { address: address.clone(), reason })
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -183,7 +185,7 @@ impl Cluster {
         Self::connect_to(seeds(arguments)?, Connector::new(arguments)?).await
     }
 
-    /// Uses the first seed that returns the members of the named cluster, or else of any cluster, or else the first RPC server.
+    /// Uses the first seed that returns the members, or else the first RPC server. Skips those of another cluster than the named one.
     pub(crate) async fn connect_to(seeds: Vec<Address>, connector: Connector) -> rpcnet::Result<Self> {
         if seeds.is_empty() {
             return Err(
@@ -191,25 +193,19 @@ impl Cluster {
             );
         }
 
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut found, mut errors) = (None, Vec::new());
         for seed in &seeds {
             match open_any_address(seed, &connector, tokio::net::lookup_host(seed.to_string())).await {
-                Ok(open) if open.1.is_ok() && conflict(&open, &connector).is_none() => {
-                    found = vec![open];
+                Ok(open) if open.1.is_ok() => {
+                    found = Some(open);
                     break;
                 }
-                Ok(open) => found.push(open),
+                Ok(open) => found = found.or(Some(open)),
                 Err(error) => errors.push(error),
             }
         }
 
-        let best =
-            found.into_iter().min_by_key(|(_, view)| view.is_err()).ok_or_else(|| errors.join("\n"))?;
-        if let Some(conflict) = conflict(&best, &connector) {
-            output::note(format_args!("{conflict}, but the command uses it; check --seeds and --cluster"));
-        }
-
-        let (entry, view) = best;
+        let (entry, view) = found.ok_or_else(|| errors.join("\n"))?;
         let mut cluster = Self { connector, seeds, entry, view, fallback_offset: 0 };
 
         cluster.update_forwarded().await;
@@ -239,8 +235,8 @@ impl Cluster {
         let name = &self.view.as_ref().ok().and_then(|view| view.cluster.clone());
         let read_own_view = |channel: Channel| async move {
             let view = read_view(&channel).await?;
-            view.conflict_with(name.as_deref())
-                .map_or(Ok((channel, view)), |conflict| Err(invalid_report(conflict)))
+            view.check_cluster(channel.address(), name.as_deref()).map_err(invalid_report)?;
+            Ok::<_, CallError>((channel, view))
         };
 
         let error = match read_own_view(self.entry.with(self.connector.options())).await {
@@ -367,38 +363,31 @@ impl Cluster {
     }
 }
 
-fn conflict((_, view): &OpenSeed, connector: &Connector) -> Option<String> {
-    view.as_ref().ok()?.conflict_with(connector.cluster_name.as_deref())
-}
-
 /// A name can lead to a node that starts, drains or belongs to another cluster. Its other addresses are then tried at once.
 async fn open_any_address(
     seed: &Address,
     connector: &Connector,
     lookup: impl Future<Output = std::io::Result<impl IntoIterator<Item = SocketAddr>>>,
 ) -> Result<OpenSeed, String> {
-    let is_wanted = |open: &OpenSeed| conflict(open, connector).is_none();
-    let mut best = open(seed, connector).await;
-    if best.as_ref().is_ok_and(is_wanted) || seed.host().is_none() || connector.checks_host_names {
-        return best;
+    let first = open(seed, connector).await;
+    if first.is_ok() || seed.host().is_none() || connector.checks_host_names {
+        return first;
     }
 
     let lookup = tokio::time::timeout(READ_TIMEOUT, lookup).await;
     let addrs =
         Vec::from_iter(lookup.into_iter().flatten().flatten().take(CONCURRENT_READS_MAX).map(Address::from));
     if addrs.len() < 2 {
-        return best;
+        return first;
     }
 
     let mut attempts = FuturesUnordered::from_iter(addrs.iter().map(|addr| open(addr, connector)));
     while let Some(result) = attempts.next().await {
-        match result {
-            Ok(open) if is_wanted(&open) => return Ok(open),
-            Ok(open) => best = Ok(open),
-            Err(_) => {}
+        if result.is_ok() {
+            return result;
         }
     }
-    best
+    first
 }
 
 /// Connects to a seed and reads its view.
@@ -407,6 +396,7 @@ async fn open(seed: &Address, connector: &Connector) -> Result<OpenSeed, String>
 
     let reason = match read_view(&channel).await {
         Ok(view) => {
+            view.check_cluster(seed, connector.cluster_name.as_deref()).map_err(|error| error.to_string())?;
             if !view.is_joined {
                 output::note(format_args!(
                     "{} has not reached its own seeds, so it may not know the cluster",
@@ -442,6 +432,7 @@ async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result
     let Err(error) = channel.ready().await else { return Ok(channel) };
 
     Err(match (gossip_failure, &error) {
+        _ if error.is_other_cluster() => error.to_string(),
         (Some(reason), _) => format!(
             "{error}\nAs a gossip port: {reason}\n\
              Check that this is a port of RpcNet, and that --security and --cluster are those of its cluster."
@@ -542,7 +533,7 @@ mod tests {
         for (addrs, expected) in [
             ([closed, staging, prod], Some("prod")),
             ([staging, closed, prod], Some("prod")),
-            ([closed, closed, staging], Some("staging")),
+            ([closed, closed, staging], None),
             ([closed; 3], None),
         ] {
             let name = Address::from(format!("localhost:{}", addrs[0].port()));
@@ -558,8 +549,13 @@ mod tests {
             Cluster::connect_to(vec![staging.into(), prod.into()], connector_for_prod()).await.unwrap();
         assert_eq!(cluster.view().unwrap().seen_by, "prod");
 
-        cluster.entry = cluster.connector.channel(&staging.into(), None);
-        cluster.refresh().await.unwrap();
-        assert_eq!(cluster.view().unwrap().seen_by, "prod");
+        // The second channel has no name, as that of a command without `--cluster`.
+        for entry in
+            [cluster.connector.channel(&staging.into(), None), Channel::builder(staging).connect_lazy()]
+        {
+            cluster.entry = entry;
+            cluster.refresh().await.unwrap();
+            assert_eq!(cluster.view().unwrap().seen_by, "prod");
+        }
     }
 }

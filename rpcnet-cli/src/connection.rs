@@ -8,11 +8,13 @@ use rpcnet::{
     transport::{Tcp, Transport, tls::Tls},
     workspace::text,
 };
-use rpcnet_cluster::{ClusterMembership, Keyring, NodeId, Security};
+use rpcnet_cluster::{Balancer, ClusterMembership, Keyring, NodeId, Security};
 
-/// Returns the arguments with the credentials of the command.
-pub(crate) fn arguments() -> [Arg; 6] {
+/// Returns the arguments with the cluster and the credentials of the command.
+pub(crate) fn arguments() -> [Arg; 7] {
     [
+        arg!(--cluster <NAME> "Calls no server of another cluster. A gossip address needs the name, unless it is `rpcnet`")
+            .env("RPCNET_CLUSTER"),
         arg!(--security <FILE> "Connects with the certificate of this security file, and its gossip key if it has one")
             .env("RPCNET_SECURITY")
             .hide_env_values(true),
@@ -103,9 +105,19 @@ impl Connector {
         }
     }
 
+    /// Returns the settings of a registry for the workers of a cluster.
+    pub(crate) fn balancer(&self) -> Balancer {
+        match &self.cluster_name {
+            Some(name) => Balancer::default().cluster_name(name),
+            None => Balancer::default(),
+        }
+    }
+
     /// Returns a channel to an RPC server. With TLS, the server must have `identity` if it is set.
     pub(crate) fn channel(&self, address: &Address, identity: Option<&str>) -> Channel {
-        let builder = Channel::builder(address).options(self.options());
+        let builder = Channel::builder(address)
+            .options(self.options())
+            .optional_cluster_name(self.cluster_name.as_deref());
         let restricted =
             identity.and_then(|identity| self.transport().with_expected_server(Identity::new(identity)));
 

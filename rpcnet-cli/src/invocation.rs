@@ -195,11 +195,17 @@ impl Invocation {
 
         let registry = if !self.is_direct {
             let views = stream::iter(follows.then(|| self.later_views())).flatten();
-            WorkerRegistry::of_views(nodes_of(&self.workers), views, connector.transport())
+            WorkerRegistry::of_views(
+                nodes_of(&self.workers),
+                views,
+                connector.transport(),
+                connector.balancer(),
+            )
         } else if is_routed && !connector.checks_host_names && seeds.iter().all(|seed| seed.path().is_none())
         {
             WorkerRegistry::static_list(seeds.iter().map(Address::to_string))
                 .transport(connector.transport())
+                .balancing(connector.balancer())
                 .build()
         } else {
             return Route::Direct(self.workers[0].channel.clone());

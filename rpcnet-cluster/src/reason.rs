@@ -16,6 +16,6 @@ use rpcnet::Reason;
 /// ([`ResilientClient::ready_timeout`](crate::ResilientClient::ready_timeout)). The method did not run.
 pub const NO_WORKERS: Reason = Reason::Other(15);
 
-/// The server is in the minority of a partitioned cluster and rejects writes; see
+/// The server rejects writes, because it is in the minority of a partitioned cluster, or the cluster has no fixed size; see
 /// [`quorum_gate`](crate::ClusterMembership::quorum_gate). This attempt did not run.
 pub const QUORUM_LOST: Reason = Reason::Other(23);

@@ -17,27 +17,24 @@ pub(crate) const UNKNOWN_PEER: Peer = Peer::Socket(SocketAddr::new(IpAddr::V4(Ip
 /// The settings that [`HttpServerBuilder`](crate::HttpServerBuilder) describes.
 #[derive(Debug, Default)]
 pub(crate) struct AccessPolicy {
+    /// The tokens for calls.
     pub(crate) tokens: Option<BearerTokens>,
+    /// The tokens that only monitor, even if they are among `tokens` too.
+    pub(crate) monitoring_tokens: Option<BearerTokens>,
     pub(crate) has_tls: bool,
     pub(crate) allow_anonymous: bool,
     pub(crate) callers: Option<Vec<IdentityPattern>>,
-    /// The clients that may read the metrics and the page, or `None` for all.
+    /// The clients that may also read the metrics and the page.
     pub(crate) monitors: Option<Vec<IdentityPattern>>,
-    /// The name of a token that counts as one of the `monitors`.
-    pub(crate) monitoring_token: Option<&'static str>,
     /// Whether calls are forwarded on behalf of their clients.
     pub(crate) forwards_identities: bool,
-    /// The name of a token that allows no calls.
-    pub(crate) read_only_token: Option<&'static str>,
 }
 
-/// The data about the process and its cluster that a client can read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Insight {
-    None,
-    /// The metrics and the page, without the texts of errors. They can contain the data of other clients.
-    WithoutErrorTexts,
-    Full,
+/// The kinds of requests that a client may send.
+#[derive(Debug, Clone, Copy)]
+enum Rights {
+    MonitoringToken,
+    Client { may_call: bool, may_monitor: bool },
 }
 
 /// An accepted client.
@@ -45,8 +42,7 @@ pub(crate) enum Insight {
 pub(crate) struct Caller {
     pub(crate) peer: Peer,
     pub(crate) identity: Option<Identity>,
-    pub(crate) may_call: bool,
-    pub(crate) insight: Insight,
+    rights: Rights,
     /// Whether the header `Authorization` contains a token of this port.
     pub(crate) has_token: bool,
     /// See [`Source::arrived_at`](crate::source::Source::arrived_at).
@@ -64,17 +60,37 @@ impl Caller {
         (self.identity.clone(), address.map(|address| address.ip()))
     }
 
-    /// Checks that the client may read the metrics, the page and the reports of nodes.
-    pub(crate) fn check_insight(&self, needed: Insight) -> Result<(), Status> {
-        if self.insight >= needed {
+    /// Checks that the client may call methods. The access rules of a method apply too.
+    pub(crate) fn check_calls(&self) -> Result<(), Status> {
+        let message = match self.rights {
+            Rights::Client { may_call: true, .. } => return Ok(()),
+            Rights::Client { .. } => format!(
+                "this client may not call methods: its identity ({}) is not in `HttpServerBuilder::allow_calls`",
+                self.name()
+            ),
+            Rights::MonitoringToken => "this client may not call methods: the monitoring token only monitors; send a token of \
+                                        RPCNET_CALL_TOKEN or `HttpServerBuilder::bearer_tokens`, or a client certificate"
+                .to_owned(),
+        };
+        Err(Status::new(Reason::PermissionDenied, Executed::No, message))
+    }
+
+    /// Checks that the client may read the metrics, the page and the list of nodes.
+    pub(crate) fn check_monitoring(&self) -> Result<(), Status> {
+        if matches!(self.rights, Rights::MonitoringToken | Rights::Client { may_monitor: true, .. }) {
             return Ok(());
         }
 
-        let identity = self.identity.as_ref().map_or("none", Identity::as_str);
         let message = format!(
-            "this client may not monitor: its identity ({identity}) is not in `HttpServerBuilder::allow_monitoring`"
+            "this client may not monitor: send the token of RPCNET_MONITORING_TOKEN or `HttpServerBuilder::monitoring_token`, or \
+             add its identity ({}) to `HttpServerBuilder::allow_monitoring`",
+            self.name()
         );
         Err(Status::new(Reason::PermissionDenied, Executed::No, message))
+    }
+
+    fn name(&self) -> &str {
+        self.identity.as_ref().map_or("none", Identity::as_str)
     }
 
     /// Returns the identity on whose behalf a call is forwarded. Without one, the call would have the permissions of this node.
@@ -88,39 +104,37 @@ impl Caller {
 
     /// Checks that the client may call a server that rejects RPC clients without credentials.
     pub(crate) fn check_secured_call(&self) -> Result<(), Status> {
-        self.reject_if_unverified(
-            "anonymous call rejected: the server requires client certificates; set `bearer_tokens` or `tls` of \
-             `HttpServerBuilder` to authenticate HTTP clients, or `allow_anonymous` to open the methods",
-        )
-    }
-
-    /// Checks that the client may call all methods of other nodes with the credentials of this node.
-    pub(crate) fn check_secured_forwarding(&self) -> Result<(), Status> {
-        self.reject_if_unverified(
-            "anonymous call rejected: it would be forwarded with the certificate or token of this node; set \
-             `bearer_tokens` or `tls` of `HttpServerBuilder` to authenticate HTTP clients, or `forwarded_services` or \
-             `allow_anonymous` to open forwarding",
-        )
-    }
-
-    fn reject_if_unverified(&self, message: &'static str) -> Result<(), Status> {
-        if self.is_unverified {
-            return Err(Status::new(Reason::PermissionDenied, Executed::No, message));
+        if !self.is_unverified {
+            return Ok(());
         }
-        Ok(())
+
+        let message = "anonymous call rejected: the server requires client certificates; set `bearer_tokens` or `tls` of \
+                       `HttpServerBuilder` to authenticate HTTP clients, or `allow_anonymous` to open the methods";
+        Err(Status::new(Reason::PermissionDenied, Executed::No, message))
     }
 }
 
 impl AccessPolicy {
     /// Returns whether only clients on this host are accepted, because no other way of access is configured.
     pub(crate) fn is_local_only(&self) -> bool {
-        self.tokens.is_none() && !self.has_tls && !self.allow_anonymous
+        !self.has_tokens() && !self.has_tls && !self.allow_anonymous
     }
 
-    /// Returns whether clients can have another identity than that of the token `name`.
-    pub(crate) fn has_identities_besides(&self, name: &str) -> bool {
-        self.has_tls
-            || self.tokens.iter().flat_map(BearerTokens::callers).any(|caller| caller.as_str() != name)
+    pub(crate) fn has_tokens(&self) -> bool {
+        self.tokens.is_some() || self.monitoring_tokens.is_some()
+    }
+
+    /// Returns whether the port can give an identity to a client that calls methods.
+    pub(crate) fn identifies_callers(&self) -> bool {
+        self.has_tls || self.tokens.as_ref().is_some_and(|tokens| tokens.callers().next().is_some())
+    }
+
+    /// Returns whether the monitoring token is the only way in, although the program has not turned calls off.
+    pub(crate) fn lacks_call_token(&self) -> bool {
+        let accepts_callers = self.identifies_callers() || self.allow_anonymous;
+        self.monitoring_tokens.is_some()
+            && !accepts_callers
+            && !self.callers.as_ref().is_some_and(Vec::is_empty)
     }
 
     /// Accepts or rejects a request. `certificate` is the identity in the client's certificate.
@@ -131,14 +145,18 @@ impl AccessPolicy {
         headers: &HeaderMap,
     ) -> Result<Caller, Status> {
         let reject = |reason, message| Err(Status::new(reason, Executed::No, message));
-        let by_token = self.tokens.as_ref().zip(token(headers)).map(|(tokens, token)| tokens.caller(&token));
-        if by_token == Some(None) {
+        let by_token = token(headers).filter(|_| self.has_tokens()).map(|token| self.token_owner(&token));
+        if matches!(by_token, Some(None)) {
             return reject(
                 Reason::Unauthenticated,
                 "the token in the header `Authorization` is not accepted",
             );
         }
-        let identity = by_token.flatten().or(certificate);
+        let (identity, rights) = match by_token.flatten() {
+            Some((identity, rights)) => (Some(identity), rights),
+            None => (certificate, self.rights(certificate)),
+        };
+
         if self.is_local_only() {
             if peer == UNKNOWN_PEER {
                 let message = "the address of the client is unknown; serve the application with \
@@ -152,18 +170,18 @@ impl AccessPolicy {
                 return reject(Reason::PermissionDenied, message);
             }
         } else if identity.is_none() && !self.allow_anonymous {
-            let message = match self.tokens {
-                Some(_) => "this path requires the header `Authorization: Bearer <token>`",
-                None => "this path requires a client certificate with a URI or DNS name",
+            let message = if self.has_tokens() {
+                "this path requires the header `Authorization: Bearer <token>`"
+            } else {
+                "this path requires a client certificate with a URI or DNS name"
             };
             return reject(Reason::Unauthenticated, message);
         }
-        let may_call = self.may_call(identity, by_token.is_some());
+
         Ok(Caller {
             peer,
             identity: identity.cloned(),
-            may_call,
-            insight: self.insight(identity, by_token.is_some()),
+            rights,
             has_token: by_token.is_some(),
             arrived_at: None,
             is_unverified: self.is_local_only(),
@@ -182,12 +200,10 @@ impl AccessPolicy {
             return Err(Status::new(Reason::Unauthenticated, Executed::No, message));
         };
 
-        let is_monitor = self.monitors.iter().flatten().any(|pattern| pattern.matches(identity));
         Ok(Caller {
             peer,
             identity: Some(identity.clone()),
-            may_call: self.may_call(Some(identity), false),
-            insight: if is_monitor { Insight::Full } else { Insight::None },
+            rights: self.rights(Some(identity)),
             has_token: false,
             arrived_at: None,
             is_unverified: false,
@@ -197,31 +213,31 @@ impl AccessPolicy {
     /// Returns the caller whose token is in a call that another worker has routed here, if it may call methods.
     pub(crate) fn routed_caller(&self, metadata: &Metadata) -> Option<Identity> {
         let token = parse_token(metadata.get(header::AUTHORIZATION.as_str())?)?;
-        let identity = self.tokens.as_ref()?.caller(&token)?;
+        let (identity, rights) = self.token_owner(&token)?;
 
-        self.may_call(Some(identity), true).then(|| identity.clone())
+        matches!(rights, Rights::Client { may_call: true, .. }).then(|| identity.clone())
     }
 
-    fn insight(&self, identity: Option<&Identity>, has_token: bool) -> Insight {
-        let is_monitor = identity.is_some_and(|identity| {
-            has_token && Some(identity.as_str()) == self.monitoring_token
-                || self.monitors.iter().flatten().any(|pattern| pattern.matches(identity))
-        });
-
-        match self.monitors {
-            _ if is_monitor => Insight::Full,
-            Some(_) => Insight::None,
-            None if self.is_local_only() => Insight::Full,
-            None => Insight::WithoutErrorTexts,
+    fn token_owner(&self, token: &str) -> Option<(&Identity, Rights)> {
+        if let Some(identity) = self.monitoring_tokens.as_ref().and_then(|tokens| tokens.caller(token)) {
+            return Some((identity, Rights::MonitoringToken));
         }
+
+        let identity = self.tokens.as_ref()?.caller(token)?;
+        Some((identity, self.rights(Some(identity))))
     }
 
-    fn may_call(&self, identity: Option<&Identity>, has_token: bool) -> bool {
-        let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
-        let is_read_only =
-            has_token && identity.is_some_and(|name| Some(name.as_str()) == self.read_only_token);
+    fn rights(&self, identity: Option<&Identity>) -> Rights {
+        let is_in = |patterns: &Vec<IdentityPattern>| {
+            identity.is_some_and(|identity| patterns.iter().any(|pattern| pattern.matches(identity)))
+        };
 
-        !is_read_only && self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches))
+        // The user of an application that mounts the paths has an identity, and can be anywhere.
+        let is_local_program = self.is_local_only() && identity.is_none();
+        Rights::Client {
+            may_call: self.callers.as_ref().is_none_or(is_in),
+            may_monitor: self.monitors.as_ref().map_or(is_local_program, is_in),
+        }
     }
 }
 
@@ -260,7 +276,7 @@ mod tests {
     fn may_call(policy: &AccessPolicy, peer: &str, host: &str) -> Result<bool, Reason> {
         let headers = HeaderMap::from_iter([(header::HOST, host.parse().unwrap())]);
         let caller = policy.authenticate(Peer::Socket(peer.parse().unwrap()), None, &headers);
-        caller.map(|caller| caller.may_call).map_err(|status| status.reason())
+        caller.map(|caller| caller.check_calls().is_ok()).map_err(|status| status.reason())
     }
 
     #[test]

@@ -17,9 +17,8 @@ use crate::{
 
 /// Settings of an [`HttpServer`].
 ///
-/// Without [`bearer_tokens`](Self::bearer_tokens), [`tls`](Self::tls) or [`allow_anonymous`](Self::allow_anonymous), other hosts
-/// can use only the health checks. Local programs then cannot call a server that requires client certificates. A node with a
-/// certificate or token forwards their calls only to [`forwarded_services`](Self::forwarded_services).
+/// Without a token, [`tls`](Self::tls) or [`allow_anonymous`](Self::allow_anonymous), other hosts can use only the health checks. Local
+/// programs then cannot call a server that requires client certificates.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), rpcnet_http::HttpError> {
@@ -27,8 +26,8 @@ use crate::{
 ///
 /// # let (shop_token, prometheus_token) = ("a", "b");
 /// let http = HttpServer::builder()
-///     .bearer_tokens([("shop", shop_token), ("prometheus", prometheus_token)])?
-///     .allow_calls(["shop"])?
+///     .bearer_tokens([("shop", shop_token)])?
+///     .monitoring_token(prometheus_token)?
 ///     .bind("127.0.0.1:0")
 ///     .await?;
 /// # Ok(()) }
@@ -39,7 +38,7 @@ pub struct HttpServerBuilder {
     access: AccessPolicy,
     tls: Option<Tls>,
     allow_plaintext: bool,
-    forwarded: Option<Schema>,
+    forwarded: Schema,
     origins: Vec<HeaderValue>,
     limits: HttpLimits,
 }
@@ -61,10 +60,10 @@ impl HttpServer {
 }
 
 impl HttpServerBuilder {
-    /// Requires a token or a client certificate for all paths except the health checks. Takes pairs of a caller's name and its
-    /// token. The name is the [identity](rpcnet::Context::identity) of the caller.
+    /// Adds tokens for calls, as pairs of a caller's name and its token. The name is the [identity](rpcnet::Context::identity) of the
+    /// caller. All paths except the health checks then require a token or a client certificate.
     ///
-    /// Programs send `Authorization: Bearer <token>`. A browser asks for a password, which is the token; the user name is ignored.
+    /// Programs send `Authorization: Bearer <token>`. These tokens monitor only if [`allow_monitoring`](Self::allow_monitoring) lists them.
     ///
     /// # Errors
     ///
@@ -73,7 +72,21 @@ impl HttpServerBuilder {
         mut self,
         tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, HttpError> {
-        self.access.tokens = Some(BearerTokens::new(tokens)?);
+        self.access.tokens.get_or_insert(BearerTokens::new([])?).add(tokens)?;
+        Ok(self)
+    }
+
+    /// Adds a token that reads the metrics, the live page and the OpenAPI document, and calls no method. All paths except the health
+    /// checks then require a token or a client certificate. An `App` passes `RPCNET_MONITORING_TOKEN`.
+    ///
+    /// A browser asks for a password, which is the token; the user name is ignored. The page shows the texts of errors, which can
+    /// contain the data of clients.
+    ///
+    /// # Errors
+    ///
+    /// See [`bearer_tokens`](Self::bearer_tokens).
+    pub fn monitoring_token(mut self, token: &str) -> Result<Self, HttpError> {
+        self.access.monitoring_tokens.get_or_insert(BearerTokens::new([])?).add([("monitoring", token)])?;
         Ok(self)
     }
 
@@ -87,8 +100,8 @@ impl HttpServerBuilder {
         self
     }
 
-    /// Restricts calls of methods to these identities or [patterns](rpcnet::transport::IdentityPattern). Other accepted clients
-    /// can only read the metrics, the page and the OpenAPI document. An empty list disables calls. Default: all accepted clients.
+    /// Restricts calls of methods to these identities or [patterns](rpcnet::transport::IdentityPattern). An empty list
+    /// disables calls. Default: all accepted clients, except those with the [monitoring token](Self::monitoring_token).
     ///
     /// **Workers see a forwarded call as a call of this node**, with all its permissions, unless you set
     /// [`forward_identities`](Self::forward_identities).
@@ -101,11 +114,11 @@ impl HttpServerBuilder {
         Ok(self)
     }
 
-    /// Restricts the metrics and the live page to these identities or [patterns](rpcnet::transport::IdentityPattern). Other accepted
-    /// clients can only call methods and read the OpenAPI document. The monitoring token of an `App` always counts as listed.
+    /// Lets these identities or [patterns](rpcnet::transport::IdentityPattern) read the metrics and the live page, with the texts of
+    /// errors. They keep their right to call methods.
     ///
-    /// By default, all accepted clients can read both. The errors of methods can contain the data of other clients, so the page shows
-    /// their texts only to the listed ones, and on a port that accepts only local programs.
+    /// By default, only the [monitoring token](Self::monitoring_token) can monitor, or each local program if the port accepts no other
+    /// clients.
     ///
     /// # Errors
     ///
@@ -118,27 +131,8 @@ impl HttpServerBuilder {
         Ok(self)
     }
 
-    /// Allows monitoring with the token of this name, for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn set_monitoring_token(&mut self, name: &'static str) {
-        self.access.monitoring_token = Some(name);
-    }
-
-    /// Rejects the calls of the token with this name, for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn read_only_token(mut self, name: &'static str) -> Self {
-        self.access.read_only_token = Some(name);
-        self
-    }
-
-    /// Returns whether a client can log in with this token. For `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn accepts_token(&self, token: &str) -> bool {
-        self.access.tokens.as_ref().is_some_and(|tokens| tokens.caller(token).is_some())
-    }
-
     /// Accepts clients without a token or certificate from all hosts. **They can call methods**, even where RPC clients need a
-    /// certificate, unless you also set [`allow_calls`](Self::allow_calls).
+    /// certificate, unless you also set [`allow_calls`](Self::allow_calls). They cannot monitor.
     pub fn allow_anonymous(mut self) -> Self {
         self.access.allow_anonymous = true;
         self
@@ -151,15 +145,15 @@ impl HttpServerBuilder {
         self
     }
 
-    /// Forwards only calls to these services of other nodes, for example `Schema::of::<OrdersClient>()`.
+    /// Forwards calls to these services of other nodes, for example `Schema::of::<OrdersClient>()`. Default: none.
     ///
     /// Their methods then appear in the OpenAPI document and in the metrics. The attributes of the trait set the timeouts and
-    /// retries. **All accepted clients can call them with the credentials of this node**, including anonymous local programs.
+    /// retries. **All accepted clients can call them with the credentials of this node**, including anonymous local programs. Restrict
+    /// them with [`allow_calls`](Self::allow_calls), or in an `App` with its access rules.
     ///
-    /// By default, calls to all methods are forwarded. Without an `Idempotency-Key`, they are retried only if they certainly did not run.
-    /// `Schema::default()` disables forwarding. A worker still routes keyed calls of its own methods to the worker of their key.
+    /// A worker needs no setting to route keyed calls of its own methods to the worker of their key.
     pub fn forwarded_services(mut self, schema: Schema) -> Self {
-        self.forwarded.get_or_insert_default().services.extend(schema.services);
+        self.forwarded.services.extend(schema.services);
         self
     }
 

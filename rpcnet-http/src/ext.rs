@@ -73,6 +73,10 @@ impl WithHttp<ServerBuilder> {
         let access = Arc::clone(&http.process.access);
         self.builder.set_token_check(move |metadata| access.routed_caller(metadata));
 
+        if http.is_deployed() {
+            self.builder.set_deployed();
+        }
+
         let requires_credentials = self.builder.requires_credentials();
         let server = self.builder.bind(address).await?;
         let handle = server.handle();

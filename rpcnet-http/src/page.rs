@@ -5,7 +5,6 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    fmt::Display,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -29,7 +28,6 @@ use rpcnet_cluster::{
 use serde_json::{Value, json};
 
 use crate::{
-    access::{Caller, Insight},
     event_log::{LoggedEvent, display_name},
     problems::ProblemFinder,
     process::Process,
@@ -53,7 +51,6 @@ pub(crate) async fn html() -> impl IntoResponse {
 pub(crate) async fn events(
     State(process): State<Arc<Process>>,
     Extension(source): Extension<Source>,
-    Extension(Caller { insight, .. }): Extension<Caller>,
 ) -> impl IntoResponse {
     let ticks = stream::unfold(process.event_log.subscribe(), |mut events| async {
         let _ = tokio::time::timeout(UPDATE_INTERVAL - UPDATE_DELAY, events.changed()).await;
@@ -61,20 +58,16 @@ pub(crate) async fn events(
         Some(((), events))
     });
     let finder = Arc::<Mutex<ProblemFinder>>::default();
-    let updates = stream::iter([()])
-        .chain(ticks)
-        .then(move |()| snapshot(Arc::clone(&process), Arc::clone(&finder), insight));
+    let updates =
+        stream::iter([()]).chain(ticks).then(move |()| snapshot(Arc::clone(&process), Arc::clone(&finder)));
     let events = updates.map(|update| Ok::<_, Infallible>(Event::default().data(update.to_string())));
     // The header stops nginx from buffering the events.
     ([("x-accel-buffering", "no")], Sse::new(events.take_until(source.shutdown().clone().requested())))
 }
 
-async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insight: Insight) -> Value {
-    let Nodes { members, mut workers, replaced } = Nodes::read(&process).await;
-    if insight != Insight::Full {
-        workers.iter_mut().for_each(remove_error_texts);
-    }
-    let (problems, tree) = finder.lock().find(&process, shown(&members), shown(&workers), insight);
+async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> Value {
+    let Nodes { members, workers, replaced } = Nodes::read(&process).await;
+    let (problems, tree) = finder.lock().find(&process, shown(&members), shown(&workers));
 
     let server = process.server.get().map(|server| {
         let load = server.load();
@@ -83,14 +76,11 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
     let queues =
         Vec::from_iter(process.server.get().into_iter().flat_map(|server| QueueStatus::of(server.load())));
     let store = process.server.get().and_then(|server| server.keyed_gauge().store_health());
-    let describe = |error: &dyn Display| {
-        if insight == Insight::Full { error.to_string() } else { "see the log".to_owned() }
-    };
     let store = store
-        .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| describe(&error)) }));
+        .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| error.to_string()) }));
     let quorum = process.node.get().filter(|node| node.has_gossip()).map(|node| {
         let quorum = *node.quorum().borrow();
-        json!({ "held": node.require_quorum().is_ok(), "visible": quorum.visible, "needed": quorum.needed, "total": quorum.total })
+        json!({ "held": node.holds_quorum(), "visible": quorum.visible, "needed": quorum.needed, "total": quorum.total })
     });
     let (not_ready, node) = (process.check_ready().err(), process.local_node());
     let log = process.event_log.borrow();
@@ -103,7 +93,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
         "server": server,
         "queues": table(&queues, queue_row),
         "store": store,
-        "requests": table(&open_requests(&process, insight), request_row),
+        "requests": table(&open_requests(&process), request_row),
         "quorum": quorum,
         "problems": table(&problems, Value::clone),
         "methods": table(&tree.methods, |row| json!(row)),
@@ -115,12 +105,6 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
         "bucketBoundsMicros": BUCKET_BOUNDS_MICROS,
         "calls": { "served": calls(Side::Server), "sent": calls(Side::Client) },
     })
-}
-
-fn remove_error_texts(worker: &mut WorkerHealth) {
-    worker.last_error = None;
-    worker.last_call_error = None;
-    worker.ejected_methods.iter_mut().for_each(|ejected| ejected.error = ejected.error_code.into());
 }
 
 /// The rows of the tables, the unhealthy ones first.
@@ -213,13 +197,8 @@ fn queue_row((method, queue): &(String, QueueStatus)) -> Value {
     })
 }
 
-fn open_requests(process: &Process, insight: Insight) -> Vec<OpenSummary> {
-    let mut summaries =
-        process.server.get().map(|server| server.keyed_gauge().open_requests()).unwrap_or_default();
-    if insight != Insight::Full {
-        summaries.iter_mut().for_each(|summary| summary.error = None);
-    }
-    summaries
+fn open_requests(process: &Process) -> Vec<OpenSummary> {
+    process.server.get().map(|server| server.keyed_gauge().open_requests()).unwrap_or_default()
 }
 
 fn request_row(summary: &OpenSummary) -> Value {

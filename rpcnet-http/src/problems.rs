@@ -10,7 +10,7 @@ use rpcnet_cluster::{
 };
 use serde_json::{Value, json};
 
-use crate::{access::Insight, process::Process};
+use crate::process::Process;
 
 /// The maximum number of workers that a problem names.
 const NAMES_MAX: usize = 5;
@@ -28,20 +28,18 @@ impl ProblemFinder {
         process: &Process,
         members: &[Member],
         workers: &[WorkerHealth],
-        insight: Insight,
     ) -> (Vec<Value>, CallTree) {
         let mut subjects = BTreeMap::new();
         for member in members.iter().filter(|member| member.state != MemberState::Left) {
             let evidence = Evidence { member: Some(member.clone()), ..Evidence::default() };
             subjects.insert(Some(NodeId::new(member.id)), (member.name(), evidence));
         }
-        add_client_views(process, workers, insight, &mut subjects);
+        add_client_views(process, workers, &mut subjects);
 
         let own_id = process.node.get().map(|node| node.local_node_id());
         let (own_name, own) =
             subjects.entry(own_id).or_insert_with(|| ("This process".to_owned(), Evidence::default()));
-        let status =
-            process.server.get().map(|server| ServerStatus::for_reader(server, insight == Insight::Full));
+        let status = process.server.get().map(|server| ServerStatus::for_reader(server, true));
         let status = own.server.insert(status.unwrap_or_else(ServerStatus::without_server));
         if let Some(node) = process.node.get() {
             node.report_quorum(status);
@@ -49,9 +47,7 @@ impl ProblemFinder {
         own.should_serve = process.server.get().is_some_and(|server| server.is_serving());
 
         // The reports are read with the permissions of this node.
-        if insight == Insight::Full {
-            self.share_survey(process, own_id);
-        }
+        self.share_survey(process, own_id);
         let mut survey = self.survey.lock();
         survey.record(own.server.clone().map(|status| (Default::default(), own_name.clone(), status)));
         let mut tree = survey.tree(None);
@@ -94,7 +90,6 @@ impl ProblemFinder {
 fn add_client_views(
     process: &Process,
     workers: &[WorkerHealth],
-    insight: Insight,
     subjects: &mut BTreeMap<Option<NodeId>, (String, Evidence)>,
 ) {
     let Some(client) = process.client.lock().clone() else { return };
@@ -104,7 +99,7 @@ fn add_client_views(
             || if worker.label.is_empty() { worker.addr.to_string() } else { worker.label.to_string() };
         let (_, evidence) = subjects.entry(Some(worker.id)).or_insert_with(|| (name(), Evidence::default()));
 
-        let view = client.registry().client_view(worker.id).for_reader(insight == Insight::Full);
+        let view = client.registry().client_view(worker.id).for_reader(true);
         evidence.clients.push(("this process".to_owned(), view));
         evidence.has_failed = worker.health == Health::Failed;
     }

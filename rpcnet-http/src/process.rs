@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rpcnet::{ServerHandle, schema::Schema};
+use rpcnet::{ServerHandle, schema::Schema, workspace::AccessRules};
 use rpcnet_cluster::{
     ClusterMembership, LoadBalancing, Node, ResilientClient, WorkerHealth, WorkerRegistry, health_dashboard,
     membership::DRAINING_TAG, status::Survey,
@@ -33,7 +33,7 @@ pub(crate) struct Process {
     pub(crate) node: OnceLock<ClusterMembership>,
     /// Why the process is not ready, as long as it has no node. A node has its own report.
     not_ready_reason: Mutex<Option<String>>,
-    /// Whether an app waits for the first success of its readiness checks.
+    /// Whether an app waits for `run`, or for the first success of its readiness checks.
     pub(crate) is_starting: AtomicBool,
     /// Whether the program has called `HttpService::authenticated`.
     pub(crate) has_authenticated_service: AtomicBool,
@@ -47,14 +47,16 @@ pub(crate) struct Process {
     /// Routes keys if `client` is for other workers than this one.
     own_cluster_client: OnceLock<ResilientClient>,
     route_warning: OnceLock<()>,
-    /// The services to which calls are forwarded, or `None` for all.
-    pub(crate) forwarded: Option<Schema>,
+    /// The services to which calls are forwarded.
+    pub(crate) forwarded: Schema,
+    /// The access rules of an app, which forwards no call before it has set them.
+    pub(crate) forwarding_rules: OnceLock<AccessRules>,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.
     runtimes: Mutex<Vec<Handle>>,
 }
 
 impl Process {
-    pub(crate) fn new(access: AccessPolicy, forwarded: Option<Schema>) -> Self {
+    pub(crate) fn new(access: AccessPolicy, forwarded: Schema) -> Self {
         Self { access: Arc::new(access), forwarded, ..Self::default() }
     }
 
@@ -162,10 +164,13 @@ impl Process {
         }
     }
 
-    /// Returns an error until the readiness checks of an app have passed for the first time.
+    /// Returns an error until an app runs, and its readiness checks have passed for the first time.
     pub(crate) fn check_started(&self) -> Result<(), &'static str> {
         if self.is_starting.load(Ordering::Relaxed) {
-            return Err("the process is starting: its readiness checks have not passed yet");
+            return Err(
+                "the process is starting: it has not called `App::run`, its readiness checks have not passed yet, or it waits for its \
+                 first quorum",
+            );
         }
         Ok(())
     }
@@ -179,6 +184,8 @@ impl Process {
         } else if self.event_log.borrow().has_left {
             Err("the node has left the cluster")
         } else if self.local_node().is_some_and(|node| node.tags.contains_key(DRAINING_TAG)) {
+            // A starting worker has this tag too.
+            self.check_started()?;
             Err("the node is draining")
         } else {
             Ok(())

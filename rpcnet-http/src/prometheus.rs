@@ -294,7 +294,7 @@ impl Exposition {
         self.single(
             "cluster_quorum_held",
             "1 if this node holds the quorum, otherwise 0",
-            u8::from(node.require_quorum().is_ok()),
+            u8::from(node.holds_quorum()),
         );
         self.single(
             "cluster_quorum_visible_nodes",

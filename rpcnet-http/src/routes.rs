@@ -25,7 +25,7 @@ use tower_http::{
 };
 
 use crate::{
-    access::{AccessPolicy, Caller, Insight},
+    access::{AccessPolicy, Caller},
     cors,
     failure::Failure,
     gateway::{self, Gateway},
@@ -197,7 +197,7 @@ async fn authenticate(
 }
 
 async fn require_monitoring(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
-    match caller.check_insight(Insight::WithoutErrorTexts) {
+    match caller.check_monitoring() {
         Ok(()) => next.run(request).await,
         Err(status) => Failure::from(status).into_response(),
     }
@@ -226,7 +226,7 @@ async fn admit(
 
 /// Returns the response for an error of [`admit`].
 fn refusal(access: &AccessPolicy, uri: &Uri, headers: &HeaderMap, status: Status) -> Response {
-    let needs_token = status.code() == Code::Unauthenticated && access.tokens.is_some();
+    let needs_token = status.code() == Code::Unauthenticated && access.has_tokens();
     let mut response = Failure::from(status).of_request(headers).into_response();
 
     if needs_token {
@@ -281,7 +281,7 @@ async fn metrics(State(process): ProcessState) -> impl IntoResponse {
 }
 
 async fn openapi_document(State((process, has_tokens)): State<(Arc<Process>, bool)>) -> impl IntoResponse {
-    let mut schema = process.forwarded.clone().unwrap_or_default();
+    let mut schema = process.forwarded.clone();
     schema.services.extend(process.server_schema().into_owned().services);
     ([(header::CONTENT_TYPE, "application/json")], openapi::document(&schema, has_tokens))
 }

@@ -8,7 +8,7 @@ use std::{
 
 use rpcnet::{
     Address,
-    workspace::{OpenPort, PortKind},
+    workspace::{AccessRules, OpenPort, PortKind},
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::sync::watch;
@@ -107,10 +107,24 @@ impl HttpServer {
         self.process.has_readiness_probes.get().is_some()
     }
 
-    /// Returns whether clients can have another identity than that of the token `name`, for `rpcnet-app`.
+    /// Returns whether the server has tokens, TLS, or a port that other hosts can reach. Its process is then deployed.
     #[doc(hidden)]
-    pub fn has_identities_besides(&self, name: &str) -> bool {
-        self.process.access.has_identities_besides(name)
+    pub fn is_deployed(&self) -> bool {
+        let access = &self.process.access;
+        let is_open = self.url.is_some() && !self.address.is_loopback();
+        is_open || access.has_tokens() || access.has_tls
+    }
+
+    /// Returns whether the port has TLS or tokens for calls, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn identifies_callers(&self) -> bool {
+        self.process.access.identifies_callers()
+    }
+
+    /// Returns whether the monitoring token is the only way in, although the program has not turned calls off. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn lacks_call_token(&self) -> bool {
+        self.process.access.lacks_call_token() && !self.has_authenticated_service()
     }
 
     /// Returns whether the program has called [`HttpService::authenticated`], for `rpcnet-app`.
@@ -122,7 +136,21 @@ impl HttpServer {
     /// Returns whether the port forwards any service, for `rpcnet-app`.
     #[doc(hidden)]
     pub fn forwards_calls(&self) -> bool {
-        self.process.forwarded.as_ref().is_none_or(|schema| !schema.services.is_empty())
+        !self.process.forwarded.services.is_empty()
+    }
+
+    /// Returns the names of the methods that the port forwards, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn forwarded_methods(&self) -> impl Iterator<Item = String> {
+        let services = self.process.forwarded.services.iter();
+        services
+            .flat_map(|(service, schema)| schema.methods.keys().map(move |name| format!("{service}/{name}")))
+    }
+
+    /// Sets the access rules for forwarded calls, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn set_forwarding_rules(&self, rules: AccessRules) {
+        self.process.forwarding_rules.get_or_init(|| rules);
     }
 
     /// Sets whether `/readyz` fails and forwarded calls are rejected, for the readiness checks of `rpcnet-app`.

@@ -24,7 +24,7 @@ use crate::{access::UNKNOWN_PEER, connection::ShutdownSignal, routes::Routes, so
 
 /// The paths of an [`HttpServer`](crate::HttpServer) as a tower service, for an existing axum application.
 ///
-/// The settings for access, origins and bodies apply as on a port. Without `bearer_tokens` or `allow_anonymous`, the service accepts
+/// The settings for access, origins and bodies apply as on a port. Without a token or `allow_anonymous`, the service accepts
 /// only clients on this host. It needs their address as [`ConnectInfo<SocketAddr>`] for this, and otherwise serves only
 /// the health checks. Methods see an unknown address as `0.0.0.0:0`.
 ///

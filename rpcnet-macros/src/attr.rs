@@ -19,7 +19,7 @@ use crate::{
 pub(crate) struct TraitOptions {
     /// The name of the service on the wire. `None` for the name of the trait.
     pub(crate) name: Option<LitStr>,
-    /// The value of `name` if it is a constant that depends on the parameters of the trait.
+    /// The value of `name` if the trait is generic, unless it is a literal.
     pub(crate) instance_name: Option<Expr>,
     /// The path of the crate `rpcnet`. `None` for `::rpcnet`.
     pub(crate) krate: Option<Path>,
@@ -98,21 +98,17 @@ impl TraitOptions {
             }
         }
 
+        let is_generic = generics.type_params().next().is_some() || generics.const_params().next().is_some();
         if let Some(meta) = &name {
             match name_value_expr(meta) {
-                Some(value) if uses_parameter(value, generics) => options.instance_name = Some(value.clone()),
+                Some(value) if is_generic && !matches!(value, Expr::Lit(_)) => {
+                    options.instance_name = Some(value.clone());
+                }
                 _ => options.name = parse_wire_name(meta, errors),
             }
         }
         options
     }
-}
-
-/// Any other constant would give all services of the trait one name.
-fn uses_parameter(value: &Expr, generics: &Generics) -> bool {
-    let types = generics.type_params().map(|param| &param.ident);
-    let mut params = types.chain(generics.const_params().map(|param| &param.ident));
-    params.any(|param| names::contains_ident(&value.to_token_stream(), &param.to_string()))
 }
 
 impl MethodOptions {

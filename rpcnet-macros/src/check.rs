@@ -4,6 +4,7 @@
 //! generated as if it were correct, so that one mistake causes one error.
 
 mod attributes;
+mod generic_name;
 mod signature;
 mod types;
 
@@ -23,6 +24,7 @@ pub(crate) const RESERVED_METHOD_NAMES: [&str; 5] = ["new", "with", "connect", "
 /// Checks a trait with all its members, and marks invalid methods.
 pub(crate) fn check(service: &mut Service, errors: &mut Errors) {
     check_trait(service, errors);
+    generic_name::check(service, errors);
     let client = names::with_suffix(&service.item.ident, "Client");
     for member in &mut service.members {
         match member {
@@ -36,24 +38,6 @@ pub(crate) fn check(service: &mut Service, errors: &mut Errors) {
     }
     remove_duplicate_methods(service, errors);
     check_wire_names(service, errors);
-    check_durable_name(service, errors);
-}
-
-/// A store finds the open requests of a method by its name. The workers of `Repo<User>` would continue those of `Repo<Product>`.
-fn check_durable_name(service: &Service, errors: &mut Errors) {
-    let generics = &service.item.generics;
-    let has_instances = generics.type_params().next().is_some() || generics.const_params().next().is_some();
-    if !has_instances || service.options.instance_name.is_some() {
-        return;
-    }
-
-    for durable in service.methods().filter_map(|method| method.options.durable.as_ref()) {
-        errors.report(
-            durable,
-            "a durable method of a generic trait needs a name for each type: workers would otherwise continue the requests of \
-             other types; write `#[rpc_trait(name = T::SERVICE)]` with a constant of a parameter",
-        );
-    }
 }
 
 fn check_trait(service: &Service, errors: &mut Errors) {

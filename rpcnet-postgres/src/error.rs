@@ -17,8 +17,17 @@ pub(crate) enum DatabaseError {
     Rejected { code: String },
     #[error("the connection to PostgreSQL failed: {0}")]
     Connection(io::ErrorKind),
-    #[error("the TLS handshake with PostgreSQL failed: check `sslmode`, `sslrootcert` and the host name")]
+    #[error(
+        "the TLS handshake with PostgreSQL failed: add `sslrootcert=FILE` to the URL, with the certificate of the database's authority; \
+         for `sslmode=verify-full`, the default with RPCNET_SECURITY, the host must also be a name in the database's certificate; \
+         `sslmode=require` without `sslrootcert` encrypts without a check"
+    )]
     Tls,
+    #[error(
+        "cannot start TLS, which `sslmode`, `sslrootcert` or RPCNET_SECURITY requires: PostgreSQL offers no TLS, or a certificate file is \
+         invalid; turn on `ssl` in PostgreSQL, or add `sslmode=disable` to the URL if arguments and responses may travel unencrypted"
+    )]
+    NoTls,
     #[error(
         "the connection settings are invalid: use a URL like postgres://user:password@host:5432/database"
     )]
@@ -58,7 +67,7 @@ impl DatabaseError {
 
     /// Returns whether a new connection can succeed: this one is broken, or leads to a server that is no longer the primary.
     pub(crate) fn needs_new_connection(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::UnknownHost | Self::Tls | Self::Protocol)
+        matches!(self, Self::Connection(_) | Self::UnknownHost | Self::Tls | Self::NoTls | Self::Protocol)
             || matches!(self.code(), Some(READ_ONLY | "08P01" | "57P01" | "57P02" | "57P05"))
     }
 
@@ -91,7 +100,7 @@ impl From<sqlx::Error> for DatabaseError {
             sqlx::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => Self::Tls,
             sqlx::Error::Io(error) if is_failed_lookup(&error) => Self::UnknownHost,
             sqlx::Error::Io(error) => Self::Connection(error.kind()),
-            sqlx::Error::Tls(_) => Self::Tls,
+            sqlx::Error::Tls(_) => Self::NoTls,
             sqlx::Error::Configuration(_) => Self::Settings,
             sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed => Self::NoConnection,
             _ => Self::Protocol,

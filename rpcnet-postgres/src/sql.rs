@@ -13,8 +13,13 @@ pub(crate) fn uuid(bits: u128) -> String {
 }
 
 /// Returns a literal of the type `interval`.
+///
+/// Before PostgreSQL 15, each of its numbers must fit into 31 bits. It has no days, whose length depends on the time zone.
 pub(crate) fn interval(duration: Duration) -> String {
-    format!("'{} microseconds'", duration.as_nanos().div_ceil(1_000))
+    let micros = duration.as_nanos().div_ceil(1_000);
+    let seconds = micros / 1_000_000;
+
+    format!("'{} hours {} seconds {} microseconds'", seconds / 3_600, seconds % 3_600, micros % 1_000_000)
 }
 
 /// Returns an expression of the type `bytea`.
@@ -32,4 +37,17 @@ pub(crate) fn text(text: &str) -> String {
 /// Returns a positive `bigint` from the operating system, because processes that seed their generator alike need different ones.
 pub(crate) fn random_bigint() -> i64 {
     rpcnet::prelude::Uuid::new_v4().as_u64_pair().1.cast_signed() & i64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_has_small_numbers_and_is_rounded_up() {
+        let century = Duration::from_secs(36_525 * 24 * 3_600);
+
+        assert_eq!(interval(century), "'876600 hours 0 seconds 0 microseconds'");
+        assert_eq!(interval(Duration::new(7_199, 1_001)), "'1 hours 3599 seconds 2 microseconds'");
+    }
 }

@@ -25,9 +25,9 @@ pub use crate::call::{
 // Handovers. `rpcnet-cluster` is the client of the protocol that moves a request id to another worker.
 pub use crate::base::{Handover, HandoverNote, HandoverStep, ServerRecords};
 
-// Services with one name. `rpcnet-cluster` selects the workers with the type arguments of a call, and finds such
-// services in the reports of workers.
-pub use crate::descriptor::{NAME_ADVICE, ServerTypes, ServiceVersion, TypeArguments, TypeMatch};
+// The services of a server. `rpcnet-cluster` reads them from its hello, and finds services with one name in the
+// reports of workers.
+pub use crate::descriptor::{AnnouncedServices, NAME_ADVICE, ServiceVersion};
 
 // Error texts of the protocol. `rpcnet-cluster` and `rpcnet-http` recognize the errors of other processes that
 // have no reason of their own.
@@ -56,7 +56,6 @@ pub use crate::{
 // - `rpcnet-app` overrides its limits from the environment, and sets its trusted clients. Its components call each other
 //   through the own port.
 // - `rpcnet-cluster`, `rpcnet-app` and `rpcnet-cli` find the service in a method name as its router does.
-pub use crate::idempotency::announce_cluster_worker;
 pub use crate::server::{
     call::gateways::OtherWorkers,
     full_limits::{FullLimit, Holder},
@@ -64,12 +63,19 @@ pub use crate::server::{
     listen::open_ports::{OpenPort, PortKind},
     local::own_port::{OwnCalls, OwnPort},
     routing::{
-        access::AnonymousCalls,
+        access::{AccessRule, AccessRules, AnonymousCalls},
         method_limits::{LIMITS_VARIABLE, LimitOverride},
         resumable::hand_over_within,
         router::service_of,
     },
     worker_settings::WorkerSettings,
+};
+
+// A safe start. The stores, the node and `rpcnet-app` add the settings that they lack to one list.
+pub use crate::{
+    base::MissingSetting,
+    idempotency::Ownership,
+    server::deployment::{missing_cluster_name, missing_ownership},
 };
 
 // Stores. `rpcnet-postgres` parses URLs, names namespaces, batches writes and warns as the stores of this

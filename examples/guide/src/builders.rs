@@ -24,11 +24,7 @@ async fn a_client_calls_one_server() -> rpcnet::Result<()> {
 
 // ANCHOR: worker
 async fn run_worker(security: Security, seed: String, stop: impl Future) -> rpcnet::Result<()> {
-    let http = HttpServer::builder()
-        .tls(security.tls())
-        .forwarded_services(rpcnet::schema::Schema::default()) // forwards no calls
-        .bind("127.0.0.1:0")
-        .await?;
+    let http = HttpServer::builder().tls(security.tls()).bind("127.0.0.1:0").await?;
     let mut server = Server::builder()
         .service(BankServer::new(BankService))
         .transport(security.tls()) // `security` of the node does not secure the server
@@ -37,6 +33,7 @@ async fn run_worker(security: Security, seed: String, stop: impl Future) -> rpcn
         .bind("127.0.0.1:0")
         .await?;
     let node = ClusterMembership::builder()
+        .cluster_name("bank")
         .seeds([seed])
         .security(&security)
         .advertise(server.local_addr()) // without this, the worker gets no calls
@@ -64,7 +61,7 @@ async fn a_node_calls_a_worker_with_tls() -> rpcnet::Result<()> {
     let security = Security::from_file(secrets.path().join("clients/shop/security.toml"))?;
 
     // ANCHOR: client
-    let node = ClusterMembership::builder().security(&security).join().await?;
+    let node = ClusterMembership::builder().cluster_name("bank").security(&security).join().await?;
     let registry = WorkerRegistry::new(&node, LoadBalancing::default());
     let bank = BankClient::new(ResilientClient::new(registry)); // uses the certificates of the node
     // ANCHOR_END: client

@@ -80,6 +80,7 @@ async fn restrict_the_list(settings: AppBuilder) -> rpcnet::Result<()> {
     // ANCHOR: restrict
     let app = (settings.bind().await?)
         .service(GreeterServer::new(GreeterService))
+        .allow("Greeter/*", ["spiffe://prod/clients/*"])
         .allow("rpcnet/*", ["spiffe://prod/clients/ops"])
         .allow("rpcnet/feed", ["spiffe://prod/clients/*"]);
     // ANCHOR_END: restrict

@@ -7,7 +7,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::jobs::settings;
+use crate::jobs::deployed_settings as settings;
 
 // ANCHOR: trait
 #[derive(Serialize, Deserialize)]
@@ -76,10 +76,10 @@ async fn start_worker_with_token() -> rpcnet::Result<String> {
 // ANCHOR: gateway
 async fn join_as_gateway(settings: AppBuilder, token: String) -> rpcnet::Result<App> {
     let settings = settings.with_http(move |http| {
-        let http = http.bearer_tokens([("website", token.as_str())])?.allow_calls(["website"])?;
+        let http = http.bearer_tokens([("website", token.as_str())])?;
         Ok(http.forwarded_services(Schema::of::<OrdersClient>()))
     });
-    Ok(settings.join().await?) // then call `run`
+    Ok(settings.join().await?.allow("Orders/*", ["website"])) // then call `run`
 }
 // ANCHOR_END: gateway
 
@@ -123,7 +123,8 @@ async fn a_worker_accepts_only_its_token() -> rpcnet::Result<()> {
 #[tokio::test]
 async fn a_gateway_forwards_calls_with_its_token() -> rpcnet::Result<()> {
     let worker = settings().bind().await?;
-    let seeds = [("RPCNET_SEEDS", worker.node().local_addr().to_string())];
+    let seeds =
+        [("RPCNET_CLUSTER", "rpcnet".to_owned()), ("RPCNET_SEEDS", worker.node().local_addr().to_string())];
     tokio::spawn(worker.service(OrdersServer::new(Shop)).run_until(std::future::pending()));
 
     let gateway = join_as_gateway(App::from_vars(seeds)?, "secret".to_owned()).await?;

@@ -35,9 +35,7 @@ impl Accounts for AccountsService {
 // ANCHOR: tokens
 fn with_tokens(settings: AppBuilder, shop_token: String, prometheus_token: String) -> AppBuilder {
     settings.with_http(move |http| {
-        http.bearer_tokens([("shop", shop_token.as_str()), ("prometheus", prometheus_token.as_str())])?
-            .allow_calls(["shop"])?
-            .allow_monitoring(["prometheus"])
+        http.bearer_tokens([("shop", shop_token.as_str())])?.monitoring_token(&prometheus_token)
     })
 }
 // ANCHOR_END: tokens
@@ -86,7 +84,8 @@ async fn send(address: impl Display, request: &str, headers: &str) -> rpcnet::Re
 
 #[tokio::test]
 async fn each_token_allows_only_its_task() -> rpcnet::Result<()> {
-    let app = with_origins(with_tokens(quiet_settings(), "s".into(), "p".into())).bind().await?;
+    let app =
+        with_origins(with_tokens(crate::jobs::deployed_settings(), "s".into(), "p".into())).bind().await?;
     let address = app.http().local_addr().to_string();
     run_and_connect(app.service(AccountsServer::new(AccountsService))).await?;
 

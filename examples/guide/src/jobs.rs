@@ -97,6 +97,14 @@ pub(crate) fn settings() -> AppBuilder {
     App::from_vars([("RPCNET_LABEL", "shop")]).expect("the label is valid")
 }
 
+/// Returns the settings of an app with tokens, which counts as deployed.
+pub(crate) fn deployed_settings() -> AppBuilder {
+    discard_logs();
+    let vars =
+        [("RPCNET_LABEL", "shop"), ("RPCNET_CLUSTER", "rpcnet"), ("RPCNET_STORE", "memory?window=5min")];
+    App::from_vars(vars).expect("the variables are valid")
+}
+
 #[tokio::test]
 async fn the_writer_stores_the_event_of_the_last_request() -> rpcnet::Result<()> {
     let (database, (sender, events)) = (Database::default(), mpsc::channel(1_000));

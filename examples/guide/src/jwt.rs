@@ -97,7 +97,8 @@ async fn only_a_valid_token_names_a_tenant() -> rpcnet::Result<()> {
     RING.install_default().map_err(|_| "a provider is installed")?;
     let cluster = TestCluster::start().await?;
     let gateway = cluster.start_gateway("clients/gateway").await?;
-    let address = serve(router(&gateway, DecodingKey::from_secret(b"secret")?)).await?;
+    let key = DecodingKey::from_secret(b"secret")?;
+    let address = serve(gateway, |app| router(app, key)).await?;
 
     let exp = jsonwebtoken::get_current_timestamp() + 600;
     let valid = Issued { sub: "acme", iss: "https://login.example", aud: "videos", exp };

@@ -65,12 +65,17 @@ async fn every_form_can_be_called() -> rpcnet::Result<()> {
 }
 
 // ANCHOR: generic
-#[rpc_trait]
-trait Store<K, V = String>
-where
-    K: Ord,
-{
+trait StoreName<V> {
+    const SERVICE: &'static str;
+}
+
+#[rpc_trait(name = <K as StoreName<V>>::SERVICE)]
+trait Store<K: StoreName<V>, V = String> {
     async fn put(&self, key: K, value: V) -> rpcnet::Result<Option<V>>;
+}
+
+impl StoreName<String> for u64 {
+    const SERVICE: &'static str = "Titles";
 }
 // ANCHOR_END: generic
 

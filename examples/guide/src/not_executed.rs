@@ -115,7 +115,9 @@ async fn only_the_error_of_a_nested_call_that_ran_is_recorded() {
     let order = async || shop.order(request_id, 900).await.unwrap_err().to_string();
     let unreachable = order().await;
 
-    let server = Server::builder().service(PaymentsServer::new(PaymentService::default()));
+    let server =
+        Server::builder().cache_limits(rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(300)));
+    let server = server.service(PaymentsServer::new(PaymentService::default()));
     let server = server.bind(address).await.unwrap();
     let handle = server.handle();
     tokio::spawn(server.serve());

@@ -55,8 +55,7 @@ async fn start_gateway(settings: AppBuilder, tokens: [&'static str; 2]) -> rpcne
     let gateway = settings.with_http(move |http| {
         http.forwarded_services(Schema::of::<VideosClient>())
             .forward_identities()
-            .bearer_tokens([("tenants/acme", acme_token), ("tenants/globex", globex_token)])?
-            .allow_monitoring([])
+            .bearer_tokens([("tenants/acme", acme_token), ("tenants/globex", globex_token)])
     });
     // ANCHOR_END: gateway
     Ok(gateway.join().await?)
@@ -66,7 +65,7 @@ async fn start_worker(settings: AppBuilder) -> rpcnet::Result<App> {
     // ANCHOR: worker
     let trusted = ["spiffe://prod/clients/gateway", "spiffe://prod/workers/videos"];
     let app = settings.with_server(move |server| server.allow_on_behalf(trusted)).bind().await?;
-    let app = app.allow("Videos/*", ["tenants/*"]);
+    let app = app.allow("Videos/*", ["tenants/*"]).allow("Storage/*", ["tenants/*"]);
     // ANCHOR_END: worker
 
     let library = Library { storage: StorageClient::new(app.channel()) };
@@ -143,16 +142,18 @@ impl TestCluster {
 
         discard_logs();
         let security = folder.join("security.toml").display().to_string();
-        Ok(App::from_vars([("RPCNET_SECURITY", &security), ("RPCNET_SEEDS", &self.seed)])?)
+        let vars = [("RPCNET_CLUSTER", "videos"), ("RPCNET_STORE", "memory?window=5min")];
+        Ok(App::from_vars([vars, [("RPCNET_SECURITY", &security), ("RPCNET_SEEDS", &self.seed)]].concat())?)
     }
 }
 
-/// Serves a router without TLS.
-pub(crate) async fn serve(router: Router) -> rpcnet::Result<SocketAddr> {
+/// Runs a gateway, and serves its router without TLS.
+pub(crate) async fn serve(gateway: App, router: impl FnOnce(&App) -> Router) -> rpcnet::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?;
+    let (address, router) = (listener.local_addr()?, router(&gateway));
 
-    tokio::spawn(axum::serve(listener, router).into_future());
+    let gateway = gateway.serve(|stop| axum::serve(listener, router).with_graceful_shutdown(stop));
+    tokio::spawn(gateway.run_until(pending()));
     Ok(address)
 }
 
@@ -179,7 +180,7 @@ async fn the_tenant_of_a_listed_gateway_reaches_the_second_service() -> rpcnet::
         ("clients/reports", "a", "may not call on behalf of others"),
     ] {
         let gateway = cluster.start_gateway(name).await?;
-        let address = serve(Router::new().fallback_service(gateway.http().service())).await?;
+        let address = serve(gateway, |app| Router::new().fallback_service(app.http().service())).await?;
 
         let response = post(address, token).await?;
         assert!(response.contains(expected), "{response}");

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use rpcnet_app::{cluster::QuorumRule, prelude::*};
+use rpcnet_app::prelude::*;
 
 use crate::tenants::TestCluster;
 
@@ -39,24 +39,16 @@ async fn start_worker(settings: AppBuilder) -> rpcnet::Result<App> {
 
     Ok(app
         .service(InvoicesServer::new(Ledger))
-        .allow("*", []) // closes each method without a rule of its own
         .allow("Invoices/total", ["spiffe://prod/clients/*"])
         .allow("rpcnet/feed", ["spiffe://prod/clients/*"]) // the list of workers, for callers
         .allow("rpcnet/*", ["spiffe://prod/clients/ops"])) // the command `rpcnet`
 }
 // ANCHOR_END: worker
 
-// ANCHOR: quorum
-fn count_only_workers(settings: AppBuilder, role: &str) -> AppBuilder {
-    let workers = QuorumRule::Tagged { key: "role".to_owned(), value: "worker".to_owned() };
-    settings.tag("role", role).with_node(|node| node.quorum(workers)) // on all nodes
-}
-// ANCHOR_END: quorum
-
 #[tokio::test]
 async fn only_the_owner_of_an_account_reads_it() -> rpcnet::Result<()> {
     let cluster = TestCluster::start().await?;
-    let worker = start_worker(count_only_workers(cluster.settings("workers/invoices")?, "worker")).await?;
+    let worker = start_worker(cluster.settings("workers/invoices")?).await?;
     let address = worker.server().ok_or("no server")?.local_addr();
     tokio::spawn(worker.run_until(pending()));
 

@@ -28,11 +28,13 @@ async fn a_caller_reaches_a_worker_with_quic() -> rpcnet::Result<()> {
         ("RPCNET_SECURITY", secrets.path().join(name).join("security.toml").display().to_string())
     };
 
-    let worker = with_quic(App::from_vars([security("workers/bank")])?)?.bind().await?;
+    let name = || ("RPCNET_CLUSTER", "bank".to_owned());
+
+    let worker = with_quic(App::from_vars([name(), security("workers/bank")])?)?.bind().await?;
     let seed = ("RPCNET_RPC_SEEDS", worker.server().expect("a worker has a server").local_addr().to_string());
     tokio::spawn(worker.service(BankServer::new(BankService)).run_until(std::future::pending()));
 
-    let caller = with_quic(App::from_vars([security("clients/shop"), seed])?)?;
+    let caller = with_quic(App::from_vars([name(), security("clients/shop"), seed])?)?;
     let bank = BankClient::new(caller.connect().await?);
     assert_eq!(bank.balance("7".into()).await?, "balance of 7 for spiffe://prod/clients/shop");
     Ok(())

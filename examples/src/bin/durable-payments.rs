@@ -1,6 +1,6 @@
 //! Stores a payment and the record of its request in one transaction. After a crash, either both exist or neither.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use redb::{ReadableTable as _, TableDefinition};
 use rpcnet::{CacheLimits, DrainReport};
@@ -62,7 +62,7 @@ struct RunningServer {
 
 async fn serve(file: &Path) -> Result<RunningServer, Box<dyn std::error::Error>> {
     // ANCHOR: serve
-    let store = RedbStore::open(file, CacheLimits::default())?;
+    let store = RedbStore::open(file, CacheLimits::with_window(Duration::from_secs(3600)))?;
     let service = LedgerServer::new(LedgerService(store.clone()));
 
     let app = App::from_env()?.with_server(|server| server.store(store)).bind().await?;

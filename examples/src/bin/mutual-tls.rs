@@ -76,7 +76,8 @@ async fn main() -> rpcnet::Result<()> {
     let secrets = Secrets::new()?;
 
     let file = secrets.write("bank", "spiffe://prod/bank", &secrets.authority)?;
-    let app = App::from_vars([("RPCNET_SECURITY", file)])?.bind().await?;
+    let vars = [("RPCNET_CLUSTER", "bank".into()), ("RPCNET_SECURITY", file)];
+    let app = App::from_vars(vars)?.bind().await?;
     let address = app.server().expect("`bind` starts a server").local_addr();
 
     let app = app
@@ -88,6 +89,7 @@ async fn main() -> rpcnet::Result<()> {
     for (name, identity) in [("web", "spiffe://prod/web/7"), ("ops", "spiffe://prod/ops")] {
         let file = secrets.write(name, identity, &secrets.authority)?;
         let settings = App::from_vars([
+            ("RPCNET_CLUSTER", "bank".into()),
             ("RPCNET_SECURITY", file.into_os_string()),
             ("RPCNET_RPC_SEEDS", address.to_string().into()),
         ])?;

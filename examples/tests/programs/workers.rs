@@ -25,6 +25,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
+const CLUSTER: (&str, &str) = ("RPCNET_CLUSTER", "shop");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[rpc_trait]
@@ -54,7 +55,7 @@ async fn start_redis(folder: &Path) -> (Child, String) {
     let mut redis =
         command.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("cannot start `redis-server`");
     find_line(redis.stdout.take().unwrap(), "to accept connections").await;
-    (redis, format!("redis+unix://{}", socket.display()))
+    (redis, format!("redis+unix://{}?window=1h&may_lose_writes=true", socket.display()))
 }
 
 struct Worker {
@@ -85,10 +86,11 @@ impl Worker {
         self.ready_line.split(' ').find_map(|word| word.strip_prefix(port)?.strip_prefix('=')).unwrap()
     }
 
-    /// Sends a request with the token `secret`, and returns the response.
+    /// Sends a call with the token `secret`, or another request with the token `prometheus`. Returns the response.
     async fn http(&self, request: &str, body: &str) -> String {
         let stream = TcpStream::connect(self.address("http")).await.unwrap();
-        exchange(stream, request, "Authorization: Bearer secret\r\n", body).await
+        let token = if request.starts_with("POST") { "secret" } else { "prometheus" };
+        exchange(stream, request, &format!("Authorization: Bearer {token}\r\n"), body).await
     }
 
     /// Returns the body of the first successful response that contains `text`.
@@ -177,11 +179,14 @@ async fn greeter_runs_with_mutual_tls_a_gossip_key_and_a_shared_store_until_sigt
     let (_redis, store) = start_redis(folder.path()).await;
     let [worker_file, client_file] = write_secrets(folder.path(), ["workers/1", "clients/1"]);
 
-    let vars = [("RPCNET_SECURITY", &*worker_file), ("RPCNET_STORE", &store)];
+    let vars = [CLUSTER, ("RPCNET_SECURITY", &*worker_file), ("RPCNET_STORE", &store)];
     let worker = Worker::start(env!("CARGO_BIN_EXE_greeter"), &vars).await;
 
-    let settings =
-        App::from_vars([("RPCNET_SECURITY", &*client_file), ("RPCNET_SEEDS", worker.address("gossip"))]);
+    let settings = App::from_vars([
+        CLUSTER,
+        ("RPCNET_SECURITY", &*client_file),
+        ("RPCNET_SEEDS", worker.address("gossip")),
+    ]);
     let client = settings.unwrap().join().await.unwrap().client().ready_timeout(TIMEOUT);
     let greeter = GreeterClient::new(client).with(CallOptions::new().timeout(TIMEOUT));
     assert_eq!(greeter.hello("world".into()).await.unwrap(), "Hello, world!");
@@ -197,10 +202,12 @@ async fn two_workers_of_compute_share_a_store_and_accept_the_earlier_names_of_th
 
     let start = async |label: &str, seeds: &str| {
         let vars = [
+            CLUSTER,
             ("NODE_LABEL", label),
             ("SEEDS", seeds),
             ("HTTP_ADDRESS", "127.0.0.1:0"),
-            ("MONITORING_TOKEN", "secret\n"),
+            ("MONITORING_TOKEN", "prometheus\n"),
+            ("RPCNET_CALL_TOKEN", "secret"),
             ("RPCNET_STORE", &store),
         ];
         Worker::start(env!("CARGO_BIN_EXE_compute"), &vars).await
@@ -240,9 +247,15 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
         command
     };
 
-    let vars = [("RPCNET_SECURITY", &*worker_file), ("LEDGER", &ledger)];
+    let vars = [
+        CLUSTER,
+        ("RPCNET_STORE", "memory?window=5min"),
+        ("RPCNET_SECURITY", &*worker_file),
+        ("LEDGER", &ledger),
+    ];
     let worker = Worker::start_command(&mut tenants("worker"), &vars, "worker is ready").await;
     let vars = [
+        CLUSTER,
         ("RPCNET_SECURITY", &*gateway_file),
         ("RPCNET_SEEDS", worker.address("gossip")),
         ("ACME_TOKEN", "a"),
@@ -294,10 +307,11 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
     }
 
     let mut billing = tenants("billing");
-    billing
-        .env_clear()
-        .envs(system_root())
-        .envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_RPC_SEEDS", worker.address("rpc"))]);
+    billing.env_clear().envs(system_root()).envs([
+        CLUSTER,
+        ("RPCNET_SECURITY", &*billing_file),
+        ("RPCNET_RPC_SEEDS", worker.address("rpc")),
+    ]);
     let billed = async {
         // The job writes the ledger in the background.
         while billing.output().await.unwrap().stdout != b"{\"tenants/acme\": 1, \"tenants/globex\": 1}\n" {}

@@ -1,10 +1,10 @@
 //! The start of a caller, which finds the workers without joining their cluster.
 
 use rpcnet::transport::BoxFuture;
-use rpcnet_cluster::{RemoteRegistryBuilder, ResilientClient, WorkerRegistry};
+use rpcnet_cluster::{ClusterMembershipBuilder, RemoteRegistryBuilder, ResilientClient, WorkerRegistry};
 
 use super::{AppBuilder, new_client};
-use crate::error::StartError;
+use crate::{deployment::StartCheck, error::StartError};
 
 impl AppBuilder {
     /// Returns a client for the workers of a cluster, without joining it. It opens no port, and needs no gossip key.
@@ -48,7 +48,7 @@ impl AppBuilder {
     ///
     /// # Errors
     ///
-    /// Returns an error if there is no seed.
+    /// Returns an error if there is no seed, or if a deployed caller lacks `RPCNET_CLUSTER`.
     ///
     /// # Panics
     ///
@@ -59,7 +59,8 @@ impl AppBuilder {
 
         let registry = match caller.source.take() {
             Some(source) => {
-                source.into_inner()(caller.node_builder().configured_transport(), caller.balancer)
+                let transport = caller.checked_node()?.configured_transport();
+                source.into_inner()(transport, caller.balancer)
             }
             None => caller.remote_registry()?.build(),
         };
@@ -72,11 +73,18 @@ impl AppBuilder {
         self
     }
 
+    /// Returns the settings that a caller shares with a node: the name of its cluster, and its transport.
+    fn checked_node(&mut self) -> Result<ClusterMembershipBuilder, StartError> {
+        let node = self.node_builder()?;
+        StartCheck::new(&node).check_name(self.is_deployed(&node, false))?;
+        Ok(node)
+    }
+
     fn remote_registry(mut self) -> Result<RemoteRegistryBuilder, StartError> {
-        let node = self.node_builder();
+        let node = self.checked_node()?;
 
         let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
-        let seeds = seeds.cluster_name(node.configured_cluster_name()).with_token(self.token);
+        let seeds = seeds.with_token(self.token);
         Ok(seeds.transport(node.configured_transport()).balancing(self.balancer))
     }
 }

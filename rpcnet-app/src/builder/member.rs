@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rpcnet::{
     Address, Server, ServerBuilder,
-    schema::Schema,
     transport::{BoxFuture, Transport},
 };
 use rpcnet_cluster::{ClusterMembership, Security, WorkerRegistry};
@@ -12,19 +11,18 @@ use rpcnet_http::{HttpExt, HttpServer};
 
 use super::{AppBuilder, new_client};
 use crate::{
+    access::Access,
     app::App,
+    deployment::StartCheck,
     discovery,
     environment::Environment,
     error::StartError,
-    readiness,
+    quorum, readiness,
     run::Parts,
     signals::Signals,
     store::{self, TypedStore},
-    worker::{Clients, Worker, is_loopback},
+    worker::{Clients, Worker},
 };
-
-/// The identity of HTTP clients with the token in `RPCNET_MONITORING_TOKEN`.
-const MONITORING: &str = "monitoring";
 
 impl AppBuilder {
     /// Starts a worker: opens the store and the ports, and joins the cluster. The app can call other workers at once. It gets no
@@ -37,6 +35,7 @@ impl AppBuilder {
     /// # Errors
     ///
     /// Returns an error if a port or the store cannot be opened, or if clients would reject the certificate.
+    /// [`StartError::Missing`] lists the settings that a [deployed](App::from_env) worker lacks.
     pub async fn bind(self) -> Result<App, StartError> {
         // Boxed, so that the crates that await this future do not compile it again.
         fn boxed(builder: AppBuilder) -> BoxFuture<'static, Result<App, StartError>> {
@@ -50,11 +49,23 @@ impl AppBuilder {
             return Err(StartError::QuorumWithoutGossip);
         }
         self.prepare_process();
-        let http = self.bind_http().await?;
-        let server = self.server_builder().await?;
+        let node = self.node_builder()?;
+        let mut start_check = StartCheck::new(&node);
+        start_check.add(quorum::missing_settings(self.has_quorum_gate, &node));
+
+        // If the HTTP port needs encryption, the same error lists what the store lacks.
+        let http = self.bind_http().await;
+        let server = self.server_builder().await.inspect(|server| start_check.add_server(server));
+        let http = http.map_err(|error| start_check.explain(error))?;
+        let server = discovery::announce_cluster(server?, node.configured_cluster_name())?;
+
         let requires_certificates = server.requires_credentials();
         let store = server.configured_store();
-        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?;
+        let server = server.http(&http).bind(&self.environment.rpc_address).await;
+        let mut server = server.map_err(|error| start_check.explain(error))?;
+
+        let is_deployed = self.is_deployed(&node, server.is_deployed());
+        start_check.check(is_deployed).await?;
 
         // Such a worker stays silent, so that repeats wait a few seconds for its records instead of running again elsewhere.
         let has_records = store.as_deref().is_some_and(store::has_own_records);
@@ -68,13 +79,9 @@ impl AppBuilder {
                 .await?;
         }
 
-        let node = self.node_builder().starting(has_records).advertise(server.local_addr());
+        let node = node.starting(has_records).advertise(server.local_addr());
         let shares_records = store.as_ref().is_some_and(|store| store.renew_interval().is_some());
-        if let Some(store) = store {
-            let cluster = node.configured_cluster_name().to_owned();
-            store::warn_if_shared(&*store, &cluster).await;
-        }
-        let node = node.http(&http).join().await?;
+        let node = node.http(&http).join().await.map_err(|error| start_check.explain(error))?;
         if self.has_quorum_gate {
             node.gate_durable_requests();
         }
@@ -82,10 +89,10 @@ impl AppBuilder {
             discovery::accept_lookups(&server, &node, security);
         }
 
-        let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);
+        let is_local = [server.local_addr(), http.local_addr()].iter().all(Address::is_loopback);
         let clients = if requires_certificates || server.identity().is_some() {
             Clients::WithCertificates
-        } else if http.has_identities_besides(MONITORING) {
+        } else if http.identifies_callers() {
             Clients::IdentifiedByHttp
         } else if is_local && !self.environment.allow_plaintext {
             Clients::AnonymousOnThisHost
@@ -94,11 +101,11 @@ impl AppBuilder {
         };
 
         let limit_overrides = self.environment.method_limits.clone();
-        let worker = Worker::new(server, &node, clients, shares_records, limit_overrides);
+        let worker = Worker::new(server, &node, clients, is_deployed, shares_records, limit_overrides);
         let has_fixed_id = self.environment.node_id.is_some();
         let certificate = self.security.as_ref().map(Security::tls);
 
-        let mut app = self.into_app(Some(worker), node.clone(), http)?;
+        let mut app = self.into_app(Some(worker), node.clone(), http, is_deployed)?;
         app.ready_unless_revoked(certificate);
         if has_fixed_id {
             app = app.ready_when("RPCNET_NODE_ID", move || readiness::check_node_id(node.clone()));
@@ -109,7 +116,8 @@ impl AppBuilder {
     /// Starts a member of the cluster that serves no calls: like [`bind`](Self::bind), but without an RPC server and a store. **It
     /// counts for the quorum**, so prefer [`connect`](Self::connect) unless you need the node or the HTTP port.
     ///
-    /// The node runs until [`App::run`] ends or it [leaves](ClusterMembership::leave), even if you keep only a client.
+    /// The node runs until [`App::run`] ends or it [leaves](ClusterMembership::leave), even if you keep only a client. The HTTP
+    /// port forwards no call before `run`.
     ///
     /// # Errors
     ///
@@ -125,47 +133,20 @@ impl AppBuilder {
     async fn start_member(mut self) -> Result<App, StartError> {
         self.prepare_process();
         self.environment.warn_about_unused_limits();
-        let http = self.bind_http().await?;
-        let node = self.node_builder().http(&http).join().await?;
+        let node = self.node_builder()?;
+        let start_check = StartCheck::new(&node);
 
-        self.into_app(None, node, http)
-    }
+        let http = self.bind_http().await.map_err(|error| start_check.explain(error))?;
+        let is_deployed = self.is_deployed(&node, http.is_deployed());
+        start_check.check_name(is_deployed)?;
+        let node = node.http(&http).join().await.map_err(|error| start_check.explain(error))?;
 
-    async fn bind_http(&mut self) -> Result<HttpServer, StartError> {
-        // A forwarded call has the permissions of this node, and would bypass the access rules of other workers.
-        let mut http = HttpServer::builder().forwarded_services(Schema::default());
-
-        if let Some(security) = &self.security {
-            http = http.tls(security.tls()).read_only_token(MONITORING);
-        } else if self.environment.allow_plaintext {
-            http = http.allow_plaintext();
-        }
-
-        if let Some(token) = &self.environment.monitoring_token {
-            http.set_monitoring_token(MONITORING);
-            http = http.bearer_tokens([(MONITORING, token.as_str())]).map_err(|error| {
-                StartError::Variable { name: "RPCNET_MONITORING_TOKEN", problem: error.to_string() }
-            })?;
-        }
-
-        let http =
-            self.http_settings.drain(..).try_fold(http, |http, configure| configure.into_inner()(http))?;
-        // Accepting it as well would give access to a token that the program has turned off.
-        if self.environment.monitoring_token.as_ref().is_some_and(|token| !http.accepts_token(token)) {
-            tracing::warn!(
-                "`bearer_tokens` has replaced RPCNET_MONITORING_TOKEN; add the token there, or remove the variable"
-            );
-        }
-
-        if self.is_simulated {
-            return Ok(http.build().await?);
-        }
-        Ok(http.bind(&self.environment.http_address).await?)
+        self.into_app(None, node, http, is_deployed)
     }
 
     async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
-        let mut server =
-            Server::builder().serve_schema().replay_until_expiry(self.environment.replay_until_expiry);
+        let mut server = Server::builder().serve_schema();
+        server.set_in_app();
         if !self.is_simulated {
             server.fit_open_files();
         }
@@ -182,7 +163,7 @@ impl AppBuilder {
         }
 
         if let Some(url) = &self.environment.store_url {
-            (server, self.store) = store::add_store(server, url).await?;
+            (server, self.store) = store::add_store(server, url, self.security.is_some()).await?;
         }
 
         let from_variable = server.configured_store();
@@ -213,6 +194,7 @@ impl AppBuilder {
         worker: Option<Worker>,
         node: ClusterMembership,
         http: HttpServer,
+        is_deployed: bool,
     ) -> Result<App, StartError> {
         self.environment.warn_about_unused_seeds();
         let registry = match self.source {
@@ -235,6 +217,7 @@ impl AppBuilder {
             self.components,
             self.store,
             signals,
+            Access::new(self.environment.allow_plaintext, is_deployed),
         ))
     }
 }

@@ -1,6 +1,7 @@
 //! The settings of an app. `member` starts a worker or another member with them, and `connect` a caller.
 
 mod connect;
+mod http;
 mod member;
 
 use std::{
@@ -36,7 +37,7 @@ use crate::{
 type Configure<B, R = B> = SyncWrapper<Box<dyn FnOnce(B) -> R + Send>>;
 
 /// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment, except for
-/// `RPCNET_METHOD_LIMITS` and `RPCNET_DRAIN_SECONDS`. Seeds in code add to `RPCNET_SEEDS`.
+/// `RPCNET_METHOD_LIMITS` and `RPCNET_DRAIN_SECONDS`. Seeds in code add to `RPCNET_SEEDS`, and a cluster name must equal `RPCNET_CLUSTER`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), rpcnet_app::StartError> {
@@ -75,7 +76,10 @@ pub struct AppBuilder {
 }
 
 impl App {
-    /// Reads the settings from the environment. All variables are optional, and an empty one counts as unset.
+    /// Reads the settings from the environment. An empty variable counts as unset.
+    ///
+    /// On the loopback interface, without TLS, tokens and `RPCNET_ALLOW_PLAINTEXT`, an app is in *development*, and needs no variable. Every
+    /// other app is *deployed*, and does not start without `RPCNET_CLUSTER`. With a keyed method, it also needs `RPCNET_STORE`.
     ///
     /// | variable | default | sets |
     /// |---|---|---|
@@ -83,7 +87,7 @@ impl App {
     /// | `RPCNET_RPC_SEEDS` | `RPCNET_SEEDS` | the RPC addresses of workers, for [`connect`](AppBuilder::connect) |
     /// | `RPCNET_WORKERS` | none | DNS names or addresses of all workers, such as `workers.example:7001`. The app then has [no gossip](AppBuilder::workers) |
     /// | `RPCNET_SECURITY` | none | the [file](Security) with certificates and gossip keys, for RPC, gossip and HTTP |
-    /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL with its settings. It needs a [feature](crate#features) |
+    /// | `RPCNET_STORE` | in development, `memory` | the store for keyed calls, as a URL with its settings. It needs a [feature](crate#features) |
     /// | `RPCNET_GOSSIP_ADDRESS` | `127.0.0.1:0` | the address for gossip |
     /// | `RPCNET_RPC_ADDRESS` | the host for gossip, port 0 | the address for calls |
     /// | `RPCNET_HTTP_ADDRESS` | `127.0.0.1:0` | the address for health checks, metrics, the live page and calls with JSON |
@@ -91,12 +95,12 @@ impl App {
     /// | `RPCNET_LABEL` | `HOSTNAME`, the selected components, or the name of the program | the name of the node in logs and tables |
     /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
-    /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
-    /// | `RPCNET_CLUSTER_SIZE` | none | the most nodes that ever run at once. The [quorum](AppBuilder::quorum_gate) is more than half of it |
-    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
+    /// | `RPCNET_CLUSTER` | in development, `rpcnet` | the name of the cluster, which no other one may have. The app calls no worker with another name |
+    /// | `RPCNET_CLUSTER_SIZE` | none | the most nodes that ever run at once. [`quorum_gate`](AppBuilder::quorum_gate) and `require_quorum` need it |
+    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. It calls no method |
+    /// | `RPCNET_CALL_TOKEN` | none | a bearer token for calls over HTTP, as `TOKEN` or `NAME:TOKEN`. The name is the identity of its clients, by default `client` |
     /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
-    /// | `RPCNET_REPLAY_UNTIL_EXPIRY` | `false` | without a shared store, a shutdown also uses that time to [answer repeats](ServerBuilder::replay_until_expiry) of keyed calls |
     /// | `RPCNET_ALLOW_PLAINTEXT` | `false` | whether a process without `RPCNET_SECURITY` may use other than loopback addresses |
     ///
     /// In `RPCNET_METHOD_LIMITS`, all methods of an entry share its slots. Each method follows its most specific pattern, and the last of
@@ -190,9 +194,10 @@ impl AppBuilder {
         Ok(self)
     }
 
-    /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum, also in its first five seconds.
+    /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum.
     ///
-    /// Set `RPCNET_CLUSTER_SIZE` too, or the app logs a warning: see [`QuorumRule::FixedSize`].
+    /// **`bind` returns an error without `RPCNET_CLUSTER_SIZE`** or [`QuorumRule::FixedSize`]. With a size, a new worker is ready only when
+    /// it holds the quorum, after 5 s, unless it is alone or too few nodes run.
     ///
     /// It adds [`ClusterMembership::quorum_gate`] as the last layer of the server. [Without gossip](Self::workers), `bind`
     /// returns an error.
@@ -266,11 +271,10 @@ impl AppBuilder {
         self
     }
 
-    /// Changes the settings of the HTTP port. [`bearer_tokens`](HttpServerBuilder::bearer_tokens) replaces the monitoring token.
+    /// Changes the settings of the HTTP port. Its tokens add to those of the environment.
     ///
     /// The port forwards no calls to other workers unless you set [`forwarded_services`](HttpServerBuilder::forwarded_services).
-    /// **[`App::allow`] does not apply to forwarded calls**: restrict them with [`allow_calls`](HttpServerBuilder::allow_calls),
-    /// or with [`forward_identities`](HttpServerBuilder::forward_identities) and the rules of the workers.
+    /// [`App::allow`] applies to forwarded calls too.
     /// With gossip and without a shared store, keyed calls of the app's own methods go to the worker of their key, with the permissions of
     /// their caller.
     pub fn with_http(
@@ -292,7 +296,14 @@ impl AppBuilder {
         self.environment.warn_about_mistakes();
     }
 
-    fn node_builder(&mut self) -> ClusterMembershipBuilder {
+    /// Returns whether the app needs the settings of `deployment`. In a test cluster, tokens and identities need no further setting.
+    fn is_deployed(&self, node: &ClusterMembershipBuilder, has_deployed_port: bool) -> bool {
+        let is_deployed_in_code = !self.is_simulated && (has_deployed_port || node.is_deployed());
+        is_deployed_in_code || self.security.is_some() || self.environment.allow_plaintext
+    }
+
+    /// Also passes the name of the cluster to the settings of the client.
+    fn node_builder(&mut self) -> Result<ClusterMembershipBuilder, StartError> {
         let environment = &self.environment;
         let name = environment.host_name.clone().or_else(|| self.components.label());
 
@@ -325,9 +336,12 @@ impl AppBuilder {
         }
 
         let node = self.node_settings.drain(..).fold(node, |node, configure| configure.into_inner()(node));
-        environment.warn_if_cluster_is_replaced(node.configured_cluster_name());
+        environment.check_cluster_name(node.configured_cluster_name())?;
         environment.warn_if_size_is_replaced(node.configured_quorum());
-        if self.source.is_some() { node.without_gossip() } else { node }
+        if self.balancer.configured_cluster_name().is_none() {
+            self.balancer = std::mem::take(&mut self.balancer).cluster_name(node.configured_cluster_name());
+        }
+        Ok(if self.source.is_some() { node.without_gossip() } else { node })
     }
 }
 

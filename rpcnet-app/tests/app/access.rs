@@ -1,12 +1,13 @@
-//! The access rules of an app without a security file.
+//! The access rules and the tokens of an app.
 
 use axum::http::Request;
 use rpcnet::{
     Identity, Metadata, Reason,
     layer::{AuthorizeLayer, TraceLayer},
     prelude::*,
+    schema::Schema,
 };
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::{App, AppBuilder, StartError};
 use tower::Service;
 
 use crate::support::*;
@@ -183,42 +184,219 @@ async fn a_relayed_report_follows_the_rules_of_its_own_worker() {
 }
 
 #[tokio::test]
-async fn a_warning_lists_the_methods_that_the_rules_have_missed() {
-    let secrets = Secrets::new();
-    let cases: [(&[&str], _); _] = [
-        (&["Inventory/count"], 1),
-        (&["Inventory/count", "*"], 0),
-        (&["Inventory/*"], 0),
-        (&["rpcnet/*"], 0),
-        (&[], 0),
+async fn an_app_in_development_does_not_start_until_each_method_has_a_rule() {
+    let cases: [(&[&str], &[&str]); _] = [
+        (&["Inventory/count"], &["Inventory/reserve"]),
+        (&["rpcnet/*"], &["Inventory/*"]),
+        (&["Inventory/count", "*"], &[]),
+        (&["Inventory/*"], &[]),
+        (&[], &[]),
     ];
 
     for (rules, expected) in cases {
-        let warnings = Warnings::capture();
-        let worker = app(&[("RPCNET_SECURITY", &secrets.file("workers"))]).bind().await.unwrap();
-        let worker = rules
-            .iter()
-            .fold(worker.service(InventoryServer::new(Stock(1))), |app, methods| app.allow(methods, CLIENTS));
-        let _worker = RunningApp::start(worker).await;
+        let worker = app(&[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+        let worker = rules.iter().fold(worker, |app, methods| app.allow(methods, CLIENTS));
 
-        let lines = warnings.lines_with("have no access rule");
-        assert_eq!(lines.len(), expected, "{rules:?}: {lines:?}");
-        for line in lines {
-            assert_contains(line, &[r#"methods={"Inventory/reserve"}"#, r#"allow("*""#]);
+        let lines = match worker.run_until(async {}).await {
+            Err(StartError::Missing(missing)) => Vec::from_iter(missing.lines().map(str::to_owned)),
+            result => result.map(|_| Vec::new()).unwrap(),
+        };
+        assert_eq!(
+            lines,
+            Vec::from_iter(expected.iter().map(|methods| format!(r#".allow("{methods}", ["CALLER"])"#)))
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_process_needs_rules_only_for_the_components_that_it_runs() {
+    let stock =
+        async |app: App| Ok(app.service(InventoryServer::new(Stock(1))).allow("Inventory/*", CLIENTS));
+    let prices = async |app: App| Ok(app.service(PricesServer::new(())));
+
+    for (components, starts) in [(&["stock"][..], true), (&[], false)] {
+        let worker = app(&[]).components(components.iter().copied()).bind().await.unwrap();
+        let worker =
+            worker.component("stock", stock).await.unwrap().component("prices", prices).await.unwrap();
+        assert_eq!(worker.run_until(async {}).await.is_ok(), starts);
+    }
+}
+
+#[tokio::test]
+async fn the_builder_of_a_server_reports_missing_rules_and_a_later_method_is_closed() {
+    let builder = || Server::builder().service(InventoryServer::new(Stock(1)));
+    let incomplete = || builder().allow_anyone("Inventory/count");
+    for error in [incomplete().bind(ANY_PORT).await.unwrap_err(), incomplete().in_process().unwrap_err()] {
+        assert_contains(error, &[r#".allow("Inventory/reserve""#, "allow_anyone"]);
+    }
+
+    let warnings = Warnings::capture();
+    let mut server = builder().allow_anyone("Inventory/*").bind(ANY_PORT).await.unwrap();
+    server.service(PricesServer::new(())).unwrap();
+    let channel = Channel::builder(server.local_addr()).connect_lazy();
+    tokio::spawn(server.serve());
+
+    assert_eq!(InventoryClient::new(channel.clone()).count().await.unwrap(), 1);
+    let error = PricesClient::new(channel).price().await.unwrap_err();
+    assert_contains(error, &["Prices/price is closed", r#".allow("Prices/price""#]);
+    assert_contains(warnings.text(), &["ERROR", r#".allow("Prices/*""#]);
+}
+
+#[tokio::test]
+async fn without_their_own_rule_callers_find_the_workers_and_only_workers_read_the_reports() {
+    let secrets = Secrets::new();
+    let worker = app(&[("RPCNET_SECURITY", &secrets.file("workers"))]).bind().await.unwrap();
+    let worker = worker.service(InventoryServer::new(Stock(1))).allow("Inventory/*", CLIENTS);
+    let worker = RunningApp::start(worker).await;
+
+    for (group, finds_workers, reads_reports) in
+        [("guests", false, false), ("clients", true, false), ("workers/other", true, true)]
+    {
+        let vars = [("RPCNET_SECURITY", &*secrets.file_without_key(group)), ("RPCNET_SEEDS", &worker.rpc)];
+        assert_eq!(app(&vars).connect().await.is_ok(), finds_workers, "{group}");
+
+        let channel = Channel::builder(&worker.rpc).transport(secrets.security(group).tls()).connect_lazy();
+        for (method, expected) in [("rpcnet/schema", finds_workers), ("rpcnet/status", reads_reports)] {
+            assert_eq!(channel.call(method, b"null".to_vec()).await.is_ok(), expected, "{group}: {method}");
         }
     }
 }
 
 #[tokio::test]
-async fn tokens_that_replace_the_monitoring_token_cause_a_warning() {
-    // The program has the second token among its own.
-    for (token, status, warning_count) in [("prometheus", "401", 1), ("ops", "200", 0)] {
-        let warnings = Warnings::capture();
-        let builder = with_tokens(&[("RPCNET_MONITORING_TOKEN", &format!("{token}-token"))]);
-        let worker = builder.bind().await.unwrap().service(InventoryServer::new(Stock(1)));
-        let worker = RunningApp::start(worker).await;
+async fn a_caller_gets_the_list_from_the_next_seed_if_a_worker_has_no_method_for_it() {
+    let secrets = Secrets::new();
+    let file = secrets.file("workers");
+    let internal = app(&[("RPCNET_SECURITY", &file)]).bind().await.unwrap().service(PricesServer::new(()));
+    let internal = RunningApp::start(internal.allow("Prices/*", ["spiffe://test/workers/*"])).await;
 
-        assert_contains(http_with(&worker.http, "GET /metrics", &token_header(token)).await, &[status]);
-        assert_eq!(warnings.lines_with("has replaced RPCNET_MONITORING_TOKEN").len(), warning_count);
+    let public = app(&[("RPCNET_SECURITY", &file), ("RPCNET_SEEDS", &internal.seed)]).bind().await.unwrap();
+    let public = public.service(InventoryServer::new(Stock(1))).allow("Inventory/*", CLIENTS);
+    let public = RunningApp::start(public).await;
+
+    // A caller starts at a random seed.
+    let (file, seeds) = (secrets.file_without_key("clients"), format!("{},{}", internal.rpc, public.rpc));
+    for _ in 0..8 {
+        let client = app(&[("RPCNET_SECURITY", &file), ("RPCNET_SEEDS", &seeds)]).connect().await.unwrap();
+        assert_eq!(InventoryClient::new(patient(&client)).count().await.unwrap(), 1);
     }
+}
+
+#[tokio::test]
+async fn tokens_in_the_code_add_to_those_of_the_environment() {
+    let vars = [("RPCNET_MONITORING_TOKEN", "shop-token"), ("RPCNET_CALL_TOKEN", "web-token")];
+    let worker = with_tokens(&vars).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+    let worker = RunningApp::start(worker.allow("*", ["client", "ops", "shop", "monitoring"])).await;
+
+    // The monitoring token calls nothing, although the code lists it too.
+    for (token, calls, metrics) in [("ops", "200", "403"), ("web", "200", "403"), ("shop", "403", "200")] {
+        assert_eq!(&http_with(&worker.http, COUNT, &token_header(token)).await[..3], calls, "{token}");
+        assert_eq!(
+            &http_with(&worker.http, "GET /metrics", &token_header(token)).await[..3],
+            metrics,
+            "{token}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_call_token_can_have_a_name_and_differs_from_the_monitoring_token() {
+    let vars = [("RPCNET_CALL_TOKEN", "ops:ops-token"), ("RPCNET_ALLOW_PLAINTEXT", "true")];
+    let worker = RunningApp::start(inventory_for_ops(app(&vars)).await).await;
+    assert_contains(http_with(&worker.http, COUNT, &token_header("ops")).await, &["200 OK"]);
+    assert_contains(http(&worker.http, COUNT).await, &["401"]);
+
+    for (value, problem) in [("ops:hunter2", "equals"), (":hunter2", "is empty"), ("hunter2 !", "token")] {
+        let vars = [("RPCNET_CALL_TOKEN", value), ("RPCNET_MONITORING_TOKEN", "hunter2")];
+        let error = app(&vars).bind().await.unwrap_err().to_string();
+        assert_contains(&error, &["RPCNET_CALL_TOKEN", problem]);
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_port_that_is_meant_only_for_monitoring_needs_no_call_token() {
+    let settings = app(&[("RPCNET_MONITORING_TOKEN", "secret"), ("RPCNET_ALLOW_PLAINTEXT", "true")]);
+    let worker = settings.with_http(|http| http.allow_calls([])).bind().await.unwrap();
+    worker.service(InventoryServer::new(Stock(1))).run_until(async {}).await.unwrap();
+}
+
+#[rpc_trait]
+trait Prices {
+    #[rpc(read, alias = "cost")]
+    async fn price(&self) -> rpcnet::Result<u32>;
+    async fn history(&self) -> rpcnet::Result<Streaming<u32>>;
+    async fn raise(&self, request_id: Uuid) -> rpcnet::Result<()>;
+    #[rpc(read, route = "item")]
+    async fn of_item(&self, item: u32) -> rpcnet::Result<u32>;
+    #[rpc(read)]
+    async fn currency(&self) -> rpcnet::Result<u32>;
+}
+
+impl Prices for () {
+    async fn price(&self) -> rpcnet::Result<u32> {
+        Ok(3)
+    }
+
+    async fn history(&self) -> rpcnet::Result<Streaming<u32>> {
+        Ok(Streaming::iter([2, 3]))
+    }
+
+    async fn raise(&self, _: Uuid) -> rpcnet::Result<()> {
+        Ok(())
+    }
+
+    async fn of_item(&self, item: u32) -> rpcnet::Result<u32> {
+        Ok(item)
+    }
+
+    async fn currency(&self) -> rpcnet::Result<u32> {
+        Ok(978)
+    }
+}
+
+/// Returns a gateway for `Prices` with its address, and its worker.
+async fn gateway_for_prices(settings: fn(&[(&str, &str)]) -> AppBuilder) -> (App, String, RunningApp) {
+    let worker = RunningApp::start(app(&[]).bind().await.unwrap().service(PricesServer::new(()))).await;
+    let gateway = settings(&[("RPCNET_SEEDS", &worker.seed)]);
+    let gateway = gateway.with_http(|http| Ok(http.forwarded_services(Schema::of::<PricesClient>())));
+
+    let gateway = gateway.join().await.unwrap();
+    gateway.http().set_client(&patient(&gateway.client()));
+    let address = gateway.http().local_addr().to_string();
+    (gateway, address, worker)
+}
+
+#[tokio::test]
+async fn a_gateway_without_a_server_applies_its_rules_to_each_kind_of_call() {
+    let settings = |vars: &[(&str, &str)]| with_tokens(vars).with_http(|http| Ok(http.allow_anonymous()));
+    let (gateway, address, _worker) = gateway_for_prices(settings).await;
+
+    let early = http_with(&address, "POST /api/Prices/price", &token_header("shop")).await;
+    assert_contains(early, &["503", "`App::run`"]);
+
+    let restricted = ["Prices/price", "Prices/history", "Prices/raise", "Prices/of_item"];
+    let gateway = restricted.iter().fold(gateway, |app, method| app.allow(method, ["ops"]));
+    run_member(gateway.allow_anyone("Prices/*")).await;
+
+    for method in ["price", "cost", "history", "raise", "of_item\n[7]"] {
+        for (token, status) in
+            [(token_header("ops"), "200"), (token_header("shop"), "403"), (String::new(), "401")]
+        {
+            let headers = token + "Idempotency-Key: 7\r\n";
+            let response = http_with(&address, &format!("POST /api/Prices/{method}"), &headers).await;
+            assert!(response.starts_with(status), "{method}: {response}");
+        }
+    }
+    assert_contains(http(&address, "POST /api/Prices/currency").await, &["200 OK", "978"]);
+
+    let document = http(&address, "GET /api/openapi.json").await;
+    assert!(document.contains("/api/Prices/raise") && !document.contains("/api/rpcnet/"), "{document}");
+}
+
+#[tokio::test]
+async fn a_gateway_in_development_accepts_local_programs_despite_its_rules() {
+    let (gateway, address, _worker) = gateway_for_prices(app).await;
+    run_member(gateway.allow("Prices/*", CLIENTS)).await;
+
+    assert_contains(http(&address, "POST /api/Prices/price").await, &["200 OK"]);
 }

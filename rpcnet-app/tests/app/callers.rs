@@ -371,7 +371,8 @@ async fn the_feed_is_restricted_like_the_members_unless_it_has_its_own_rule() {
         let worker = app(&[("RPCNET_SECURITY", &worker_file)]).bind().await.unwrap();
         let worker =
             rules.iter().fold(worker, |worker, (methods, callers)| worker.allow(methods, [*callers]));
-        let worker = RunningApp::start(worker.service(InventoryServer::new(Stock(5)))).await;
+        let worker = worker.service(InventoryServer::new(Stock(5))).allow("Inventory/*", CLIENTS);
+        let worker = RunningApp::start(worker).await;
 
         match app(&[("RPCNET_SECURITY", &caller_file), ("RPCNET_SEEDS", &worker.rpc)]).connect().await {
             Ok(client) if is_allowed => {

@@ -93,8 +93,7 @@ async fn a_store_in_code_causes_a_warning_only_if_the_variable_is_set() {
 
 #[tokio::test]
 async fn limits_in_code_cause_a_warning_only_if_they_replace_those_of_the_variable() {
-    let mut limits = rpcnet::CacheLimits::default();
-    limits.window = std::time::Duration::from_secs(60);
+    let limits = rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(60));
 
     let cases =
         [("", 0), ("memory", 0), ("memory?window=1m", 0), ("memory?window=5m", 1), ("memory?window=1h", 1)];

@@ -231,7 +231,7 @@ async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
     let cases = [
         ("RPCNET_NODE_ID", "$(POD_NAME)", "RPCNET_NODE_ID seems to have a placeholder"),
         ("RPCNET_RPC_SEEDS", "127.0.0.1:1", "only callers"),
-        ("RPCNET_CLUSTER", "{{ .Release.Name }}", "placeholder"),
+        ("RPCNET_LABEL", "{{ .Release.Name }}", "placeholder"),
         ("RPCNET_CLUSTER", "shop # hunter2", "comment"),
         ("RPCNET_TAGS", "zone=${ZONE}", "placeholder"),
         ("RPCNET_TAGS", "role=shop;", "semicolon"),
@@ -323,9 +323,9 @@ async fn a_change_of_the_failure_detection_keeps_the_name_of_the_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_replaces_the_name_of_the_cluster_keeps_its_name_with_a_warning() {
-    let warnings = Warnings::capture();
+async fn a_program_that_replaces_the_name_of_the_cluster_does_not_start() {
+    let settings = app(&[("RPCNET_CLUSTER", "shop")]);
+    let error = settings.with_node(|node| node.with_config(|_| MembershipConfig::new("rpcnet"))).join().await;
 
-    assert_eq!(members_with(|node| node.with_config(|_| MembershipConfig::new("rpcnet"))).await, 1);
-    assert_contains(warnings.text(), &["has replaced RPCNET_CLUSTER", "in one place"]);
+    assert_contains(error.unwrap_err(), &["RPCNET_CLUSTER", "in one place"]);
 }

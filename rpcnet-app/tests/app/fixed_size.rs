@@ -1,14 +1,13 @@
 //! The quorum with `RPCNET_CLUSTER_SIZE`, while nodes are replaced.
 
 use std::{
-    num::NonZeroUsize,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use rpcnet_app::{
     App, AppBuilder, StartError,
-    cluster::QuorumRule,
+    cluster::{ClusterMembership, QuorumRule},
     testkit::{TestApp, TestAppBuilder, TestCluster, TestClusterExt},
 };
 use tokio::time::sleep;
@@ -19,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
 
 async fn serve(settings: AppBuilder) -> Result<App, StartError> {
-    let app = settings.tag("role", "stock").quorum_gate().bind().await?;
+    let app = settings.tag("role", "stock").bind().await?;
     Ok(app.service(InventoryServer::new(Stock(1))))
 }
 
@@ -30,8 +29,11 @@ fn worker_at(cluster: &TestCluster, size: usize, host: &str, id: &str) -> TestAp
     cluster.app(host).var("RPCNET_NODE_ID", id).var("RPCNET_CLUSTER_SIZE", size)
 }
 
+/// Starts a worker, without waiting for its quorum.
 async fn start(cluster: &TestCluster, size: usize, host: &str, id: &str) -> TestApp {
-    worker_at(cluster, size, host, id).start(serve).await.unwrap()
+    let worker = worker_at(cluster, size, host, id).spawn(serve).unwrap();
+    sleep(Duration::from_millis(1)).await;
+    worker
 }
 
 async fn start_all(cluster: &TestCluster, size: usize, hosts: &[&str]) -> Vec<TestApp> {
@@ -43,8 +45,12 @@ async fn start_all(cluster: &TestCluster, size: usize, hosts: &[&str]) -> Vec<Te
     workers
 }
 
+/// Also counts the workers without a size that hold their quorum, as those of the last release write then.
 fn count_writers(workers: &[TestApp]) -> usize {
-    workers.iter().filter(|worker| worker.node().require_quorum().is_ok()).count()
+    let may_write = |node: &ClusterMembership| {
+        if node.has_fixed_size() { node.require_quorum().is_ok() } else { node.holds_quorum() }
+    };
+    workers.iter().filter(|worker| may_write(worker.node())).count()
 }
 
 /// Ends a worker with its host, so that its address is silent.
@@ -276,21 +282,9 @@ async fn a_node_whose_peer_starts_late_logs_no_problem() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gate_warns_once_of_the_default_rule() {
-    for (size, count) in [(0, 1), (1, 0)] {
-        let (cluster, warnings) = (TestCluster::new(1), Warnings::capture());
-        let workers = start_all(&cluster, size, &["a"]).await;
-        drop(workers[0].node().quorum_gate());
-
-        assert_eq!(warnings.lines_with("set RPCNET_CLUSTER_SIZE").len(), count);
-        assert_eq!(count_writers(&workers), 1);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_rule_in_the_code_replaces_the_size_with_a_warning() {
     let (cluster, warnings) = (TestCluster::new(1), Warnings::capture());
-    let rule = QuorumRule::AtLeast(NonZeroUsize::MIN);
+    let rule = QuorumRule::Majority;
 
     let app = cluster.app("a").var("RPCNET_CLUSTER_SIZE", 3);
     let _worker = app.start(|settings| serve(settings.with_node(|node| node.quorum(rule)))).await.unwrap();

@@ -232,7 +232,7 @@ async fn pay_as(cluster: &TestCluster, secrets: &Secrets, group: &str, id: Uuid)
 async fn workers_with_a_certificate_each_a_layer_and_a_file_run_a_key_once_and_find_it_after_a_restart() {
     let (secrets, folder) = (Secrets::new(), tempfile::tempdir().unwrap());
     let start = async || {
-        let store = format!("redb:{}/{{}}.redb", folder.path().display());
+        let store = format!("redb:{}/{{}}.redb?window=5min", folder.path().display());
         let cluster = TestCluster { configure: Some(with_tenants), store, ..TestCluster::default() };
         cluster.start_zones(&secrets, "workers/*", &[], payments).await
     };
@@ -255,7 +255,7 @@ async fn workers_with_a_certificate_each_a_layer_and_a_file_run_a_key_once_and_f
 #[tokio::test]
 async fn a_tenant_that_exceeds_its_share_of_the_records_does_not_block_other_keys() {
     let secrets = Secrets::new();
-    let store = "memory?entries_max=8&caller_percent=25".to_owned();
+    let store = "memory?window=5min&entries_max=8&caller_percent=25".to_owned();
     let cluster = TestCluster { configure: Some(with_tenants), store, ..TestCluster::default() };
     let cluster = cluster.start_zones(&secrets, "workers/*", &[], payments).await;
 

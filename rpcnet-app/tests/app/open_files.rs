@@ -41,8 +41,11 @@ async fn as_child_process() {
     setrlimit(Resource::Nofile, Rlimit { current: Some(FILES), maximum: number("TEST_HARD_LIMIT") }).unwrap();
     let _files = Vec::from_iter((0..own_files).map(|_| File::open("/dev/null").unwrap()));
 
-    let settings =
-        App::from_env().unwrap().with_http(|http| http.bearer_tokens([("ann", "ann"), ("bob", "bob")]));
+    let settings = App::from_env()
+        .unwrap()
+        .with_node(|node| node.cluster_name("shop"))
+        .with_server(|server| server.cache_limits(rpcnet::CacheLimits::with_window(Duration::from_secs(300))))
+        .with_http(|http| http.bearer_tokens([("ann", "ann"), ("bob", "bob")]));
     let app =
         settings.bind().await.unwrap().service(InventoryServer::new(Stock(7))).service(EventsServer::new(()));
     let app = RunningApp::start(app).await;

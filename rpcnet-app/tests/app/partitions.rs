@@ -16,19 +16,21 @@ async fn the_minority_rejects_writes_until_it_has_reconciled_with_its_client() {
     let mut workers = Vec::new();
     for number in 1..=3 {
         let merge = merge.clone();
-        let settings = network.app(number, &[]).quorum_gate().reconcile(move |client, back| {
-            let merge = merge.clone();
-            async move {
-                let mut counts = Vec::new();
-                for worker in
-                    client.registry().workers().into_iter().filter(|worker| back.contains(&worker.id))
-                {
-                    counts.push(InventoryClient::new(worker).count().await.unwrap());
+        let settings = network.app(number, &[("RPCNET_CLUSTER_SIZE", "3")]).quorum_gate().reconcile(
+            move |client, back| {
+                let merge = merge.clone();
+                async move {
+                    let mut counts = Vec::new();
+                    for worker in
+                        client.registry().workers().into_iter().filter(|worker| back.contains(&worker.id))
+                    {
+                        counts.push(InventoryClient::new(worker).count().await.unwrap());
+                    }
+                    counts.sort_unstable();
+                    merge.send((number, counts)).unwrap();
                 }
-                counts.sort_unstable();
-                merge.send((number, counts)).unwrap();
-            }
-        });
+            },
+        );
 
         let worker = settings.bind().await.unwrap().service(InventoryServer::new(Stock(number.into())));
         workers.push(RunningApp::start(worker).await);

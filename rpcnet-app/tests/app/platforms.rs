@@ -33,7 +33,7 @@ impl Pod {
         let seeds = String::from_iter(seeds.iter().map(|seed| format!("10.0.0.{seed}:7946,")));
         let settings = network.app(host, &[("RPCNET_SEEDS", &seeds), ("RPCNET_DRAIN_SECONDS", "120")]);
 
-        let app = settings.quorum_gate().bind().await.unwrap();
+        let app = settings.bind().await.unwrap();
         let app = app.service(InventoryServer::new(Stock(host.into()))).service(ReportsServer::new(()));
         Self { host, node: app.node().clone(), app: Some(RunningApp::start(app).await) }
     }
@@ -49,8 +49,8 @@ impl Pod {
         tokio::spawn(app.stop());
     }
 
-    fn may_write(&self) -> bool {
-        self.node.require_quorum().is_ok()
+    fn holds_quorum(&self) -> bool {
+        self.node.holds_quorum()
     }
 }
 
@@ -84,7 +84,7 @@ async fn workers_that_are_killed_during_their_drain_have_left() {
             pod.terminate(&network).await;
         }
         sleep(10 * SECOND).await;
-        assert!(pods.iter().all(Pod::may_write), "{case}");
+        assert!(pods.iter().all(Pod::holds_quorum), "{case}");
 
         for pod in pods.split_off(survivors) {
             network.0.kill(TestNetwork::ip(pod.host));
@@ -99,30 +99,7 @@ async fn workers_that_are_killed_during_their_drain_have_left() {
 
         sleep(30 * SECOND).await;
         assert_is_cluster(&pods, &case);
-        assert!(pods.iter().all(Pod::may_write), "{case}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_side_writes_if_draining_workers_are_only_cut_off() {
-    // The hosts from 4 on drain. They keep the quorum only together with a worker that stays.
-    for (first_side, writers) in [(3, 1..=3), (2, 3..=7)] {
-        let network = TestNetwork::new();
-        let hosts = [1, 2, 3, 4, 5, 6, 7];
-        let mut pods = start_cluster(&network, &hosts).await;
-        for pod in &mut pods[3..] {
-            pod.terminate(&network).await;
-        }
-        sleep(SECOND).await;
-
-        let ips = hosts.map(TestNetwork::ip);
-        network.0.partition(&ips[..first_side], &ips[first_side..]);
-        sleep(10 * SECOND).await;
-        for _ in 0..30 {
-            assert!(pods.iter().all(|pod| !pod.may_write() || writers.contains(&pod.host)));
-            sleep(SECOND).await;
-        }
-        assert!(pods.iter().all(|pod| pod.may_write() == writers.contains(&pod.host)));
+        assert!(pods.iter().all(Pod::holds_quorum), "{case}");
     }
 }
 
@@ -161,20 +138,17 @@ fn cut_off_first_two(network: &TestNetwork) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replacements_of_cut_off_draining_workers_found_no_second_quorum() {
+async fn replacements_of_cut_off_draining_workers_merge_with_the_staying_ones() {
     for case in [(15, 5, false), (15, 5, true), (0, 0, false), (0, 10, true)] {
         let network = TestNetwork::new();
         let pods = replace_after_fault(&network, || cut_off_first_two(&network), case).await;
-        for _ in 0..40 {
-            assert!(!pods[2..].iter().any(Pod::may_write), "{case:?}");
-            sleep(SECOND).await;
-        }
-        assert!(pods[..2].iter().all(Pod::may_write), "{case:?}");
+        sleep(40 * SECOND).await;
+        assert!(pods[..2].iter().all(Pod::holds_quorum), "{case:?}");
 
         network.0.heal();
         sleep(60 * SECOND).await;
         assert_is_cluster(&pods, &format!("{case:?}"));
-        assert!(pods.iter().all(Pod::may_write), "{case:?}");
+        assert!(pods.iter().all(Pod::holds_quorum), "{case:?}");
     }
 }
 
@@ -185,52 +159,7 @@ async fn replacements_continue_if_the_staying_workers_have_crashed() {
     let pods = replace_after_fault(&network, crash, (15, 5, false)).await;
 
     sleep(20 * SECOND).await;
-    assert!(pods[2..].iter().all(Pod::may_write));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_further_rollout_restores_the_quorum_if_the_staying_workers_never_return() {
-    let network = TestNetwork::new();
-    let waiting = replace_after_fault(&network, || cut_off_first_two(&network), (15, 5, false)).await;
-
-    let mut pods = Vec::new();
-    for mut pod in waiting.into_iter().skip(2) {
-        pods.push(Pod::start(&network, pod.host + 3, &[7, 8, 9, 10, 11, 12]).await);
-        pod.app.take().unwrap().stop().await;
-    }
-    sleep(20 * SECOND).await;
-    assert!(pods.iter().all(Pod::may_write));
-}
-
-#[tokio::test(start_paused = true)]
-async fn replacements_that_wait_for_a_silent_one_log_a_remedy_that_works() {
-    let (network, warnings) = (TestNetwork::new(), Warnings::capture());
-    let mut old = start_cluster(&network, &[1, 2, 3]).await;
-    for pod in &mut old {
-        pod.terminate(&network).await;
-    }
-
-    let mut waiting = Vec::new();
-    for host in 7..=9 {
-        waiting.push(Pod::start(&network, host, &[1, 2, 3]).await);
-    }
-    sleep(SECOND).await;
-    network.0.partition(&[TestNetwork::ip(9)], &[1, 2, 3, 7, 8, 10, 11].map(TestNetwork::ip));
-    for pod in old {
-        pod.node.leave().await;
-    }
-
-    sleep(60 * SECOND).await;
-    assert!(!waiting.iter().any(Pod::may_write));
-    assert!((2..=3).contains(&warnings.text().matches("restart each node that logs this").count()));
-
-    let mut pods = Vec::new();
-    for pod in &mut waiting[..2] {
-        pods.push(Pod::start(&network, pod.host + 3, &[7, 8, 10, 11]).await);
-        pod.app.take().unwrap().stop().await;
-    }
-    sleep(20 * SECOND).await;
-    assert!(pods.iter().all(Pod::may_write));
+    assert!(pods[2..].iter().all(Pod::holds_quorum));
 }
 
 #[tokio::test(start_paused = true)]
@@ -292,7 +221,7 @@ async fn a_worker_with_lasting_seeds_in_two_groups_joins_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_group_with_one_seed_of_a_running_cluster_joins_before_it_writes() {
+async fn a_new_group_with_one_seed_of_a_running_cluster_joins_before_it_holds_the_quorum() {
     let network = TestNetwork::new();
     let mut pods = start_cluster(&network, &[1, 2, 3]).await;
     for host in [4, 5] {
@@ -300,7 +229,7 @@ async fn a_new_group_with_one_seed_of_a_running_cluster_joins_before_it_writes()
     }
 
     sleep(3 * SECOND).await;
-    assert!(!pods[3..].iter().any(Pod::may_write));
+    assert!(!pods[3..].iter().any(Pod::holds_quorum));
     assert_is_cluster(&pods, "");
 }
 

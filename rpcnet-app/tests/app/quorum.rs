@@ -1,8 +1,7 @@
-//! Writes resume after most workers have restarted with new ids.
+//! Without a fixed size, the leader returns after most workers have restarted with new ids.
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
 use rpcnet_app::{
     AppBuilder,
     testkit::{TestApp, TestCluster, TestClusterExt},
@@ -17,7 +16,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(30);
 async fn start(cluster: &TestCluster, labels: &[&str], run: u8) -> Vec<TestApp> {
     discard_other_logs();
     let wire = async |settings: AppBuilder| {
-        settings.quorum_gate().bind().await.map(|app| app.service(InventoryServer::new(Stock(1))))
+        settings.tag("role", "stock").bind().await.map(|app| app.service(InventoryServer::new(Stock(1))))
     };
     let spawn = |label: &&str| {
         cluster.app(label).var("RPCNET_NODE_ID", format!("{label}-{run}")).spawn(wire).unwrap()
@@ -28,18 +27,16 @@ async fn start(cluster: &TestCluster, labels: &[&str], run: u8) -> Vec<TestApp> 
     workers
 }
 
-async fn count_writers(cluster: &TestCluster, workers: &[TestApp]) -> usize {
+async fn count_with_leader(workers: &[TestApp]) -> usize {
     let mut count = 0;
     for worker in workers {
-        let channel = Channel::builder(worker.rpc_addr()).transport(cluster.network().host([10, 9, 9, 9]));
-        count +=
-            usize::from(InventoryClient::new(channel.connect_lazy()).reserve(Uuid::new_v4()).await.is_ok());
+        count += usize::from(worker.node().leader("role=stock").await.is_some());
     }
     count
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_resume_after_two_of_three_workers_restart_at_their_addresses() {
+async fn the_leader_returns_after_two_of_three_workers_restart_at_their_addresses() {
     for downtime in [0, 2, 5, 20, 600] {
         for (survivor, killed) in [(0, ["b", "c"]), (2, ["a", "b"])] {
             let cluster = TestCluster::new(downtime);
@@ -50,7 +47,7 @@ async fn writes_resume_after_two_of_three_workers_restart_at_their_addresses() {
 
             let mut workers = start(&cluster, &killed, 1).await;
             workers.push(survivor);
-            assert_eq!(count_writers(&cluster, &workers).await, 3, "{killed:?} were down for {downtime} s");
+            assert_eq!(count_with_leader(&workers).await, 3, "{killed:?} were down for {downtime} s");
             workers.iter().for_each(TestApp::kill);
         }
     }
@@ -64,10 +61,10 @@ async fn a_worker_without_a_successor_still_counts_until_all_have_stopped() {
     sleep(RECOVERY_TIME).await;
 
     workers.extend(start(&cluster, &["b", "d"], 1).await);
-    assert_eq!(count_writers(&cluster, &workers).await, 0);
+    assert_eq!(count_with_leader(&workers).await, 0);
     assert_contains(warnings.text(), &["stop all nodes, and then start them"]);
 
     workers.iter().for_each(TestApp::kill);
     let workers = start(&cluster, &["a", "b", "d"], 2).await;
-    assert_eq!(count_writers(&cluster, &workers).await, 3);
+    assert_eq!(count_with_leader(&workers).await, 3);
 }

@@ -390,13 +390,20 @@ fn a_changed_route_is_breaking_only_for_a_keyed_method() {
 
 #[tokio::test]
 async fn a_key_of_another_type_fails_before_it_is_sent() {
-    #[rpc_trait]
-    trait Cache<K> {
+    trait Key {
+        const SERVICE: &'static str = "Cache";
+    }
+
+    impl Key for Uuid {}
+    impl Key for Duration {}
+
+    #[rpc_trait(name = K::SERVICE)]
+    trait Cache<K: Key> {
         #[rpc(route = "key")]
         async fn get(&self, key: K) -> rpcnet::Result<()>;
     }
 
-    impl<K: Send> Cache<K> for () {
+    impl<K: Key + Send> Cache<K> for () {
         async fn get(&self, _: K) -> rpcnet::Result<()> {
             Ok(())
         }

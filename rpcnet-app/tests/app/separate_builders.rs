@@ -7,11 +7,12 @@ use rpcnet_http::HttpServer;
 use crate::support::*;
 
 fn server() -> ServerBuilder {
-    Server::builder().service(InventoryServer::new(Stock(1)))
+    let limits = rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(300));
+    Server::builder().cache_limits(limits).service(InventoryServer::new(Stock(1)))
 }
 
 fn node() -> ClusterMembershipBuilder {
-    ClusterMembership::builder().tag("role", "shop")
+    ClusterMembership::builder().cluster_name("shop").tag("role", "shop")
 }
 
 async fn join_warnings(node: ClusterMembershipBuilder) -> String {

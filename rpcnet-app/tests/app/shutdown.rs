@@ -52,7 +52,7 @@ async fn a_handler_of_the_last_worker_calls_its_other_service_during_the_drain()
     let worker = app(&[("RPCNET_SECURITY", &secrets.file("workers"))]).bind().await.unwrap();
     let checkout = CheckoutClient::new(patient(&worker.client()));
 
-    let (worker, started) = with_checkout(worker.allow("Inventory/*", ["spiffe://test/workers/*"]));
+    let (worker, started) = with_checkout(worker.allow("*", ["spiffe://test/workers/*"]));
     let worker = RunningApp::start(worker).await;
     let call = tokio::spawn(async move { checkout.check_out().await });
     started.notified().await;

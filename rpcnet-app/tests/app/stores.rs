@@ -1,6 +1,10 @@
 //! The store in `RPCNET_STORE`, and its settings.
 
-use rpcnet::{Reason, prelude::*};
+use rpcnet::{
+    CacheLimits, Reason,
+    prelude::*,
+    store::{RecordStore, RedbStore},
+};
 use rpcnet_postgres::test_server::TestPostgres;
 
 use crate::support::*;
@@ -14,26 +18,6 @@ async fn a_worker_does_not_start_with_a_standby() {
 
     let error = app(&[("RPCNET_STORE", &format!("{}&timeout=60s", standby.url()))]).bind().await.unwrap_err();
     assert_contains(error, &["RPCNET_STORE", "connect to the primary"]);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn clusters_with_different_names_in_one_namespace_cause_a_warning() {
-    let postgres = TestPostgres::spawn();
-
-    for (cluster, namespace, is_shared) in
-        [("shop", "a", false), ("shop", "a", false), ("billing", "b", false), ("billing", "a", true)]
-    {
-        let warnings = Warnings::capture();
-        let url = format!("{}&timeout=60s&namespace={namespace}", postgres.url());
-        let _worker = app(&[("RPCNET_STORE", &url)])
-            .with_node(move |node| node.cluster_name(cluster))
-            .bind()
-            .await
-            .unwrap();
-
-        assert_eq!(warnings.text().contains("another cluster"), is_shared, "{}", warnings.text());
-    }
 }
 
 #[tokio::test]
@@ -57,4 +41,15 @@ async fn the_url_sets_the_limits_of_records_in_memory_and_on_disk() {
 
     let error = app(&[("RPCNET_STORE", "memory?window=0")]).bind().await.unwrap_err();
     assert_contains(error, &["`window`", "above 0"]);
+}
+
+#[test]
+fn a_file_needs_a_stated_window() {
+    let folder = tempfile::tempdir().unwrap();
+    let stated = CacheLimits::with_window(CacheLimits::default().window);
+
+    for (limits, expected) in [(CacheLimits::default(), Some("window=DURATION")), (stated, None)] {
+        let store = RedbStore::open(folder.path().join("records"), limits).unwrap();
+        assert_eq!(store.missing_settings().first().map(|setting| &*setting.line), expected);
+    }
 }

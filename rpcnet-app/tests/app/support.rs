@@ -68,7 +68,23 @@ impl Orders for Desk {
     }
 }
 
+/// Returns settings that also start with TLS or tokens: they state the name and the store that development has by default.
 pub(crate) fn app(vars: &[(&str, &str)]) -> AppBuilder {
+    let has = |name: &str| vars.iter().any(|(other, value)| *other == name && !value.is_empty());
+    let mut settings = bare_app(vars);
+
+    if !has("RPCNET_CLUSTER") {
+        settings = settings.with_node(|node| node.cluster_name("rpcnet"));
+    }
+    if !has("RPCNET_STORE") {
+        let limits = rpcnet::CacheLimits::with_window(Duration::from_secs(300));
+        settings = settings.with_server(move |server| server.cache_limits(limits));
+    }
+    settings
+}
+
+/// Returns the settings of `vars` alone.
+pub(crate) fn bare_app(vars: &[(&str, &str)]) -> AppBuilder {
     discard_other_logs();
     App::from_vars(vars.iter().copied()).unwrap()
 }
@@ -142,6 +158,13 @@ impl RunningApp {
         self.stop.send(()).unwrap();
         self.task.await.unwrap().unwrap()
     }
+}
+
+/// Runs an app without a server in a task, and waits until it has started.
+pub(crate) async fn run_member(app: App) {
+    let (started, has_started) = oneshot::channel();
+    tokio::spawn(app.task(async { _ = started.send(()) }).run_until(std::future::pending()));
+    has_started.await.expect("the app starts");
 }
 
 /// The security files of one cluster.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use rpcnet::{AnyChannel, Identity, Reason, Status, layer::AuthorizeLayer, prelude::*, schema::Schema};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet_app::AppBuilder;
 
 use crate::support::*;
 
@@ -83,7 +83,8 @@ impl TestCluster {
         app(&[("RPCNET_SECURITY", &self.secrets.file(group)), ("RPCNET_SEEDS", &self.worker.seed)])
     }
 
-    async fn start_gateway(&self) -> App {
+    /// Returns the address of its HTTP port.
+    async fn start_gateway(&self) -> String {
         let gateway = self.node("gateways").with_http(|http| {
             let http = http.forwarded_services(Schema::of::<VideosClient>());
             let http = http.forwarded_services(Schema::of::<CatalogClient>());
@@ -93,7 +94,9 @@ impl TestCluster {
 
         let gateway = gateway.join().await.unwrap();
         gateway.http().set_client(&patient(&gateway.client()));
-        gateway
+        let address = gateway.http().local_addr().to_string();
+        run_member(gateway).await;
+        address
     }
 
     async fn request(&self, address: impl ToString, request: &str, headers: &str) -> String {
@@ -106,7 +109,7 @@ async fn handlers_and_rules_see_the_tenant_at_each_port_whatever_its_headers() {
     let cluster = TestCluster::start(&[GATEWAY]).await;
     let gateway = cluster.start_gateway().await;
 
-    for address in [gateway.http().local_addr().to_string(), cluster.worker.http.clone()] {
+    for address in [gateway, cluster.worker.http.clone()] {
         let headers =
             bearer("a") + "Tenant: tenants/globex\r\nProxy-Rpcnet-Caller: worker tenants/globex\r\n";
         assert_eq!(body(&cluster.request(&address, OWNER, &headers).await), "\"tenants/acme\"");
@@ -124,11 +127,10 @@ async fn an_idempotency_key_belongs_to_its_tenant_at_each_port() {
         body(&cluster.request(address, "POST /api/Inventory/reserve", &headers).await).to_owned()
     };
 
-    let address = gateway.http().local_addr().to_string();
-    let first = reserve(&address, "a").await;
-    assert_eq!(reserve(&address, "a").await, first);
+    let first = reserve(&gateway, "a").await;
+    assert_eq!(reserve(&gateway, "a").await, first);
     assert_eq!(reserve(&cluster.worker.http, "a").await, first);
-    assert_ne!(reserve(&address, "g").await, first);
+    assert_ne!(reserve(&gateway, "g").await, first);
 }
 
 #[tokio::test]
@@ -171,8 +173,7 @@ async fn a_nested_call_keeps_the_tenant_only_if_both_ends_allow_it() {
         let cluster = TestCluster::start(trusted).await;
         let gateway = cluster.start_gateway().await;
 
-        let response =
-            cluster.request(gateway.http().local_addr(), "POST /api/Catalog/owners", &bearer("a")).await;
+        let response = cluster.request(gateway, "POST /api/Catalog/owners", &bearer("a")).await;
         assert_contains(response, &[expected]);
     }
 }

@@ -78,7 +78,8 @@ fn a_seed_repeats_the_request_ids_the_workers_and_the_times() {
 #[tokio::test(start_paused = true)]
 async fn access_rules_apply_to_the_identities_of_callers() {
     let cluster = new_cluster(1);
-    let guarded = async |settings| bank(settings).await.map(|app| app.allow("Payments/*", CLIENTS));
+    let add_rules = |app: App| app.allow("Payments/*", CLIENTS).allow("rpcnet/feed", ["spiffe://test/*"]);
+    let guarded = async move |settings| bank(settings).await.map(add_rules);
     assert_contains(cluster.app("a").start(guarded).await.unwrap_err(), &["app a", "`identity`"]);
     cluster.app("a").identity("spiffe://test/workers/1").start(guarded).await.unwrap();
 

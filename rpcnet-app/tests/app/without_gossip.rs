@@ -34,7 +34,8 @@ async fn workers_and_callers_find_their_workers_by_a_dns_name() {
 
     let orders = worker(&name_of(&inventory)).bind().await.unwrap();
     let desk = Desk(InventoryClient::new(AnyChannel::new(patient(&orders.client()))));
-    let orders = orders.service(OrdersServer::new(desk)).allow("rpcnet/feed", CLIENTS);
+    let orders =
+        orders.service(OrdersServer::new(desk)).allow("Orders/*", CLIENTS).allow("rpcnet/feed", CLIENTS);
     let orders = RunningApp::start(orders).await;
     assert!(secrets.https(&orders.http, None, "GET /readyz", "").await.starts_with("200"));
 

@@ -136,7 +136,8 @@ impl Investigation {
             return self.record("connection", None, "not checked, because its server does not serve yet");
         }
         if let Err(error) = worker.channel.ready().await {
-            let port = if error.is_refused() { None } else { identify_port(address, connector).await };
+            let is_explained = error.is_refused() || error.is_other_cluster();
+            let port = if is_explained { None } else { identify_port(address, connector).await };
             self.record("connection", Some(false), error.to_string());
             self.evidence.probe = Some(Probe::ConnectFailed { error: error.to_string(), port });
             return;

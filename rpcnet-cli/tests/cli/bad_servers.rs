@@ -162,13 +162,3 @@ The other side: 1 node
 ";
     assert_eq!(output.stdout, expected);
 }
-
-#[test]
-fn an_rpc_port_of_another_cluster_than_the_named_one_causes_a_note() {
-    let mut cluster = TestCluster::new();
-    let worker = cluster.start("shop-1", "worker");
-    let call = |name| cluster.run(&["call", "Orders/worker", "--seeds", &worker.rpc, "--cluster", name]);
-
-    call("prod").expect(0, &["shop-1 belongs to the cluster `rpcnet`, and not to `prod`"]);
-    assert_eq!(call("rpcnet").expect(0, &[]).stderr, "");
-}

@@ -163,7 +163,7 @@ fn a_tier_without_workers_is_the_cause() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn an_outage_of_the_store_logs_a_few_lines_with_the_cause_first() {
-    let mut postgres = TestPostgres::spawn();
+    let mut postgres = TestPostgres::spawn_with(&["fsync=on"]);
     let mut shop = Shop::start("none", Some(postgres.url()));
     shop.add("checkout-2", "none", Some(&postgres.url()));
 

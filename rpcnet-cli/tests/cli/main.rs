@@ -4,6 +4,7 @@
 
 mod bad_servers;
 mod call;
+mod cluster_names;
 mod drills;
 mod generate;
 mod inspect;

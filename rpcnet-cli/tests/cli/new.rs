@@ -235,14 +235,20 @@ fn only_the_tests_of_the_project_have_test_features() {
 fn the_readme_adds_only_the_missing_keys_to_the_variables_of_compose() {
     let readme = include_str!("../../template/README.md.in");
     let lines = Vec::from_iter(readme.lines().filter(|line| line.contains(" .env")));
-    let script = format!("docker() {{ echo 7; }}; openssl() {{ echo new; }}\n{}", lines.join("\n"));
+    let script = format!(
+        "docker() {{ echo 7; }}; openssl() {{ echo new; }}; cat() {{ echo token; }}\n{}",
+        lines.join("\n")
+    );
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(".env");
     fs::write(&file, "POSTGRES_PASSWORD=old").unwrap();
     for _ in 0..2 {
         Output::of(Command::new("sh").args(["-c", &script]).current_dir(&folder)).expect(0, &[]);
-        assert_eq!(fs::read_to_string(&file).unwrap(), "POSTGRES_PASSWORD=old\nSECRETS_OWNER=7\n");
+        assert_eq!(
+            fs::read_to_string(&file).unwrap(),
+            "POSTGRES_PASSWORD=old\nSECRETS_OWNER=7\n\nMONITORING_TOKEN=token\n"
+        );
     }
 }
 

@@ -69,15 +69,6 @@ trait NextOrders {
 impl NextOrders for () {}
 
 #[rpc_trait]
-trait Cache<T> {
-    async fn get(&self) -> rpcnet::Result<Option<T>> {
-        Ok(None)
-    }
-}
-
-impl<T> Cache<T> for () {}
-
-#[rpc_trait]
 trait Ticks {
     /// Counts forever.
     #[rpc(read, resume = "after")]
@@ -178,8 +169,11 @@ async fn as_child_process() {
     }
 
     let security = Security::from_file(env::var("RPCNET_SECURITY").unwrap()).unwrap();
-    let node =
-        ClusterMembership::builder().label(&label).security(&security).seeds(env::var("RPCNET_SEEDS").ok());
+    let node = ClusterMembership::builder()
+        .cluster_name("rpcnet")
+        .label(&label)
+        .security(&security)
+        .seeds(env::var("RPCNET_SEEDS").ok());
 
     let (node, rpc_addr) = if let Some(selector) = kind.strip_prefix("client ") {
         let node = node.join().await.unwrap();
@@ -234,14 +228,13 @@ async fn wait_for_end_of_test() {
 fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
     let ticks = TicksServer::new(Clock(label.clone()));
     let desk = OrdersServer::new(Desk { label, is_broken: kind == "broken", orders: AtomicU64::new(0) });
-    let secured = Server::builder().transport(security.tls());
+    let limits = rpcnet::CacheLimits::with_window(Duration::from_secs(300));
+    let secured = Server::builder().transport(security.tls()).cache_limits(limits);
 
     match kind {
         "plaintext" => Server::builder().service(desk),
         "no service" | "no service without status" => secured.serve_schema(),
         "next version" => secured.serve_schema().service(NextOrdersServer::new(())),
-        "cache of names" => secured.service(CacheServer::<_, String>::new(())),
-        "cache of numbers" => secured.service(CacheServer::<_, u64>::new(())),
         "clock with tokens" => {
             secured.serve_schema().service(ticks).layer(rpcnet::layer::AuthorizeLayer::new(|request| {
                 request.set_credentials_lifetime(Duration::from_millis(300));
@@ -252,7 +245,11 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
         "clock" => secured.serve_schema().service(ticks),
         "bare without status" => secured.service(desk),
         "denies all" => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/client/*"]),
-        "denies orders" => secured.serve_schema().service(desk).allow("Orders/*", ["spiffe://prod/client/*"]),
+        "denies orders" => secured
+            .serve_schema()
+            .service(desk)
+            .allow("Orders/*", ["spiffe://prod/client/*"])
+            .allow("rpcnet/*", ["spiffe://prod/clients/*"]),
         _ => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/clients/*"]),
     }
 }

@@ -39,7 +39,13 @@ pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
     if kind == " with hidden texts" {
         rpcnet::hide_error_texts();
     }
-    let app = App::from_env().unwrap().bind().await.unwrap();
+    let mut settings = App::from_env().unwrap();
+    if std::env::var_os("RPCNET_STORE").is_none() {
+        let store = rpcnet_app::testkit::TestStore::of_one_worker(&std::env::var("RPCNET_LABEL").unwrap());
+        settings = settings.with_server(|server| server.store(store));
+    }
+
+    let app = settings.bind().await.unwrap();
     let (gossip, rpc) = (app.node().local_addr(), app.server().unwrap().local_addr());
 
     if kind == " of images" {
@@ -71,7 +77,7 @@ fn id(number: &str) -> String {
 }
 
 fn start(cluster: &mut TestCluster, label: &str, kind: &str, jobs: &str) -> crate::test_cluster::TestNode {
-    cluster.start_with(label, kind, |command| command.env("TEST_JOBS", jobs))
+    cluster.start_with(label, kind, |command| command.env("TEST_JOBS", jobs).env_remove("RPCNET_STORE"))
 }
 
 #[test]
@@ -134,7 +140,7 @@ fn pages_cover_all_stores_and_an_id_in_two_of_them_needs_a_key() {
 #[cfg(unix)]
 #[ignore = "needs PostgreSQL"]
 fn reads_a_shared_store_through_the_workers_of_each_service() {
-    let postgres = rpcnet_postgres::test_server::TestPostgres::spawn();
+    let postgres = rpcnet_postgres::test_server::TestPostgres::spawn_with(&["fsync=on"]);
     let mut cluster = TestCluster::new();
     let mut start = |label, kind| {
         cluster.start_with(label, kind, |command| {

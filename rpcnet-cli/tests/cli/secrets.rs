@@ -60,7 +60,11 @@ async fn a_caller_has_no_shared_secret_and_can_only_call() {
     run(&first.rpc, &["call", "Orders/worker", "--worker", "shop-2"]).expect(0, &["shop-2"]);
     run(&first.gossip, &["members"]).expect(2, &["RPC port"]);
 
-    let vars = [("RPCNET_SECURITY", file.to_str().unwrap()), ("RPCNET_SEEDS", &first.rpc)];
+    let vars = [
+        ("RPCNET_CLUSTER", "rpcnet"),
+        ("RPCNET_SECURITY", file.to_str().unwrap()),
+        ("RPCNET_SEEDS", &first.rpc),
+    ];
     let settings = || App::from_vars(vars).unwrap();
     assert_eq!(settings().connect().await.unwrap().registry().worker_count(), 2);
 

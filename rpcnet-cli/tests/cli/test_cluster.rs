@@ -157,6 +157,8 @@ impl TestCluster {
         command
             .args(["node::as_child_process", "--exact", "--ignored", "--nocapture"])
             .env("TEST_NODE", kind)
+            .env("RPCNET_CLUSTER", "rpcnet")
+            .env("RPCNET_STORE", "memory?window=5min")
             .env("RPCNET_LABEL", label);
         command.env(
             "RPCNET_SECURITY",

@@ -54,14 +54,8 @@ fn finds_a_missing_service() {
 #[test]
 fn finds_two_services_with_one_name() {
     let mut cluster = TestCluster::new();
-    let _caches = [cluster.start("cache-1", "cache of names"), cluster.start("cache-2", "cache of numbers")];
     let _shops = [cluster.start("shop-1", "worker"), cluster.start("shop-2", "next version")];
 
-    let types = [
-        "serves `Cache<u64>` under the same name as `Cache<alloc::string::String>` on cache-1",
-        "T::SERVICE",
-    ];
-    cluster.wait_for(&["why", "Cache"], &types).expect(1, &[]);
     cluster
         .wait_for(&["why", "Orders/double", "--json"], &["same_name", "differs in each method"])
         .expect(1, &["shop-2"]);

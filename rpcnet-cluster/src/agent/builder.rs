@@ -7,11 +7,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use rpcnet::MissingSettings;
 use rpcnet::transport::{
     Address, BoxFuture, Transport,
     memory::{MemoryHost, MemoryNetwork},
 };
-use rpcnet::workspace::text::{split_list, warn_if_padded};
+use rpcnet::workspace::{
+    MissingSetting, missing_cluster_name,
+    text::{split_list, warn_if_padded},
+};
 
 use super::{
     ClusterMembership, JoinError,
@@ -34,13 +38,15 @@ use crate::{
     partition::QuorumRule,
 };
 
+const CLUSTER_NAME_DEFAULT: &str = "rpcnet";
+
 /// Settings of a cluster node, created by [`ClusterMembership::builder`].
 ///
 /// All settings are optional. A worker in production typically uses these:
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use rpcnet_cluster::{ClusterMembership, QuorumRule};
+/// use rpcnet_cluster::ClusterMembership;
 ///
 /// let node = ClusterMembership::builder()
 ///     .bind_addr("127.0.0.1:0") // the gossip address
@@ -49,7 +55,6 @@ use crate::{
 ///     .tag("role", "worker")
 ///     .capacity(64)
 ///     .advertise("127.0.0.1:7001") // the address of its RPC server
-///     .quorum(QuorumRule::Majority)
 ///     .join()
 ///     .await?;
 /// assert_eq!(node.visible_nodes().len(), 1, "no seed has responded yet");
@@ -68,6 +73,8 @@ pub struct ClusterMembershipBuilder {
     tags: Vec<(String, String)>,
     rpc_addr: Option<Address>,
     config: MembershipConfig,
+    /// Distinguishes the name `rpcnet` that the user has chosen from the default.
+    is_name_chosen: bool,
     keyring: Option<Keyring>,
     has_gossip: bool,
     announces_no_service: bool,
@@ -101,7 +108,8 @@ impl ClusterMembershipBuilder {
             capacity: 0,
             tags: Vec::new(),
             rpc_addr: None,
-            config: MembershipConfig::new("rpcnet"),
+            config: MembershipConfig::new(CLUSTER_NAME_DEFAULT),
+            is_name_chosen: false,
             keyring: None,
             has_gossip: true,
             announces_no_service: false,
@@ -198,9 +206,14 @@ impl ClusterMembershipBuilder {
         self
     }
 
-    /// Sets the name of the cluster. Nodes ignore nodes of clusters with another name. The default is `rpcnet`.
+    /// Sets the name of the cluster. Nodes ignore nodes of clusters with another name, and the clients of this node call no server
+    /// that announces one.
+    ///
+    /// A node with a [`keyring`](Self::keyring), TLS or [`allow_plaintext`](Self::allow_plaintext) is *deployed*, and does not start without
+    /// a name. For other nodes, the default is `rpcnet`.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.config = self.config.with_cluster_name(name);
+        self.is_name_chosen = true;
         self
     }
 
@@ -208,6 +221,26 @@ impl ClusterMembershipBuilder {
     #[doc(hidden)]
     pub fn configured_cluster_name(&self) -> &str {
         self.config.cluster_name()
+    }
+
+    /// Returns the name of the cluster, unless it is the default. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn stated_cluster_name(&self) -> Option<&str> {
+        let name = self.config.cluster_name();
+        (self.is_name_chosen || name != CLUSTER_NAME_DEFAULT).then_some(name)
+    }
+
+    /// Returns whether the node has keys or TLS, or may use a real network without them. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn is_deployed(&self) -> bool {
+        if self.memory_host.is_some() && self.has_gossip {
+            return false;
+        }
+
+        let loopback = Address::from(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        self.keyring.is_some()
+            || self.allow_plaintext
+            || self.configured_transport().is_deployed_at(&loopback)
     }
 
     /// Joins as a worker that does not serve yet. Clients send it no calls, and ask it for request ids only
@@ -310,7 +343,8 @@ impl ClusterMembershipBuilder {
     }
 
     /// Sets the rule that decides which side of a network partition may continue as the cluster. All nodes must use the same
-    /// rule. The default is [`QuorumRule::Majority`]; to protect writes, use [`QuorumRule::FixedSize`].
+    /// rule. The default is [`QuorumRule::Majority`]. [`ClusterMembership::quorum_gate`] and [`ClusterMembership::require_quorum`] need
+    /// [`QuorumRule::FixedSize`].
     pub fn quorum(mut self, rule: QuorumRule) -> Self {
         self.config = self.config.quorum(rule);
         self
@@ -320,6 +354,12 @@ impl ClusterMembershipBuilder {
     #[doc(hidden)]
     pub fn configured_quorum(&self) -> &QuorumRule {
         &self.config.quorum
+    }
+
+    /// Returns the setting that this node lacks for a quorum gate, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn missing_for_quorum_gate(&self) -> Option<MissingSetting> {
+        self.config.quorum.fixed_size().is_none().then(super::quorum::missing_size)
     }
 
     /// Sets a hook that reconciles your data after a network partition, for example by fetching and merging the other side's
@@ -384,6 +424,11 @@ impl ClusterMembershipBuilder {
         if !is_encrypted && !self.allow_plaintext && !network.is_plaintext_safe(bind) {
             return Err(JoinError::PlaintextNotAllowed { addr: bind });
         }
+        if self.is_deployed() && self.stated_cluster_name().is_none() {
+            MissingSettings::check(vec![missing_cluster_name(
+                ".cluster_name(NAME) for `ClusterMembership::builder()`",
+            )])?;
+        }
         #[cfg(feature = "tls")]
         if let Some(file) = self.keyring.as_ref().and_then(Keyring::file) {
             file.watch();
@@ -409,7 +454,6 @@ impl ClusterMembershipBuilder {
         self_check::warn_about_certificate(call_transport.as_ref());
         // Addresses in memory are unrelated to the ports of this process.
         if self.memory_host.is_none() {
-            self_check::warn_about_cluster_name(&cluster_name, addr);
             self_check::warn_about_server(&membership.local_node(), call_transport.as_ref());
         }
         let parts = DriverParts {
@@ -424,9 +468,6 @@ impl ClusterMembershipBuilder {
             has_gossip: self.has_gossip,
             reconcile: self.reconcile.map(|hook| hook.0),
         };
-        if self.rpc_addr.is_some() {
-            rpcnet::workspace::announce_cluster_worker();
-        }
         let local_addr = Interface::of(bind).add_to(addr);
         if Interface::is_missing_in(local_addr) {
             tracing::warn!(%addr, "this node is link-local, but has no interface; bind an address such as `[fe80::11%eth0]:7946`");

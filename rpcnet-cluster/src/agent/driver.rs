@@ -36,7 +36,6 @@ use crate::{
     base::{ClusterEvent, Interface, Node},
     membership::{Membership, MembershipOutput, StreamFailure, StreamRequestId},
     metrics::HealthyNodes,
-    partition::QuorumRule,
 };
 
 /// The length of the command queue. If it is full, callers wait, and failure reports are dropped.
@@ -144,7 +143,8 @@ impl Driver {
                 call_transport: parts.call_transport,
                 cluster_name: parts.cluster_name,
                 has_gossip: parts.has_gossip,
-                has_default_quorum: *membership.quorum_rule() == QuorumRule::default(),
+                has_fixed_size: membership.quorum_rule().fixed_size().is_some(),
+                missing_size_logged: std::sync::Once::new(),
                 missing_gossip_logged: std::sync::Once::new(),
                 clients: Default::default(),
             }),

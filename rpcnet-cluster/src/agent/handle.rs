@@ -54,7 +54,8 @@ pub(super) struct Inner {
     pub(super) call_transport: Arc<dyn Transport>,
     pub(super) cluster_name: String,
     pub(super) has_gossip: bool,
-    pub(super) has_default_quorum: bool,
+    pub(super) has_fixed_size: bool,
+    pub(super) missing_size_logged: std::sync::Once,
     pub(super) missing_gossip_logged: std::sync::Once,
     /// The registries that were created from this node.
     pub(super) clients: Mutex<Vec<Weak<dyn ClientStatus>>>,

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use rpcnet::Address;
+use rpcnet::{Address, MissingSettings};
 use thiserror::Error;
 
 use super::StateFileError;
@@ -58,6 +58,9 @@ pub enum JoinError {
         /// The gossip address to bind.
         addr: SocketAddr,
     },
+    /// The node lacks settings for a safe start, such as the name of its cluster.
+    #[error(transparent)]
+    Missing(#[from] MissingSettings),
     /// The security file is that of a process that only calls.
     #[error("cannot join the cluster: the security file has no section `[gossip]` with a key")]
     NoGossipKey,

@@ -30,7 +30,7 @@ const FORMAT_VERSION: u32 = 1;
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let keyring = Keyring::new(Key::generate()?);
-/// let node = ClusterMembership::builder().keyring(&keyring).join().await?;
+/// let node = ClusterMembership::builder().cluster_name("shop").keyring(&keyring).join().await?;
 ///
 /// // Change the key in three steps. Complete each step on all nodes before the next one.
 /// let (old, new) = (keyring.primary(), Key::generate()?);

@@ -1,10 +1,12 @@
 //! The methods of [`ClusterMembership`] for network partitions: quorum, leader and reachability.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use rpcnet::layer::{AuthorizeLayer, ServerRequest};
-use rpcnet::{Code, Executed, Idempotency, Status};
+use rpcnet::{Code, Executed, Idempotency, Status, workspace::MissingSetting};
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::{
     ClusterMembership, clock::now, handle::Command, leader_query::LeaderQuery,
@@ -19,11 +21,17 @@ use crate::{
 const NO_GOSSIP: &str =
     "this node has no gossip, and therefore no quorum and no leader; use a lease, or let it join a cluster";
 
+/// The time that a new worker waits for a seed before it takes itself for the first one. It allows for a lost TCP segment.
+const JOIN_WAIT: Duration = Duration::from_secs(2);
+
+/// The interval at which a new worker checks whether its wait for the quorum has ended.
+const FIRST_QUORUM_INTERVAL: Duration = Duration::from_millis(50);
+
 impl ClusterMembership {
     /// Returns the quorum as seen by this node. The receiver is notified of each change.
     ///
     /// Use it to observe the quorum. To decide whether the program may write, use [`require_quorum`](Self::require_quorum),
-    /// which also checks whether the value is still valid: for a moment after a pause of the process, it is not.
+    /// which also checks that the cluster has a fixed size, and that the value is still valid after a pause of the process.
     ///
     /// After the node has left, the quorum is not held.
     ///
@@ -32,9 +40,8 @@ impl ClusterMembership {
     /// # let cluster = rpcnet_cluster::ClusterMembership::builder().join().await.expect("a port is free");
     /// let mut quorum = cluster.quorum();
     /// // A node does not hold the quorum in its first five seconds.
-    /// assert!(cluster.require_quorum().is_err());
+    /// assert!(!quorum.borrow().held);
     /// quorum.wait_for(|quorum| quorum.held).await.expect("the node runs");
-    /// assert!(cluster.require_quorum().is_ok());
     /// # }
     /// ```
     pub fn quorum(&self) -> watch::Receiver<Quorum> {
@@ -43,6 +50,8 @@ impl ClusterMembership {
 
     /// Returns an error if this node's side does not hold the quorum. Call it at the start of each method that writes.
     ///
+    /// **The cluster needs a [fixed size](crate::QuorumRule::FixedSize)**, such as `RPCNET_CLUSTER_SIZE=3`.
+    ///
     /// The permission expires after 2 s if the node does not run, for example because its host was suspended. After such a
     /// pause, the node has to reach a majority first.
     ///
@@ -50,12 +59,66 @@ impl ClusterMembership {
     ///
     /// A status with [`reason::QUORUM_LOST`](crate::reason::QUORUM_LOST) (code `FailedPrecondition`). Its message contains
     /// the number of reachable nodes and the number of needed nodes. A retry on this node fails until the quorum is held
-    /// again. A node [without gossip](Self::has_gossip) always returns this status.
+    /// again. A node without a fixed size or [without gossip](Self::has_gossip) always returns this status, with the fix in its message.
     pub fn require_quorum(&self) -> Result<(), Status> {
-        if !self.has_gossip() {
-            return Err(quorum_error(NO_GOSSIP));
+        if let Some(missing) = self.missing_for_writes() {
+            // A handler can replace the error, which would hide the fix.
+            if self.has_gossip() {
+                self.inner.missing_size_logged.call_once(|| tracing::error!("{missing}"));
+            }
+            return Err(quorum_error(&missing));
         }
         check_quorum(self.inner.publisher.quorum_at(now()))
+    }
+
+    /// Returns why this node can never permit a write.
+    fn missing_for_writes(&self) -> Option<String> {
+        if !self.has_gossip() {
+            Some(NO_GOSSIP.to_owned())
+        } else if !self.has_fixed_size() {
+            let MissingSetting { line, reason } = missing_size();
+            Some(format!("this node rejects writes until you set {line}: {reason}"))
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether this node holds the quorum of any rule. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn holds_quorum(&self) -> bool {
+        let (quorum, is_valid) = self.inner.publisher.quorum_at(now());
+        quorum.held && is_valid
+    }
+
+    /// Returns whether the rule is [`QuorumRule::FixedSize`](crate::QuorumRule::FixedSize). For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn has_fixed_size(&self) -> bool {
+        self.inner.has_fixed_size
+    }
+
+    /// Waits until a new node holds the quorum, unless too few nodes run for it. For `rpcnet-app`.
+    ///
+    /// A platform can start the next node only after this one is ready, so the wait must not depend on further nodes.
+    #[doc(hidden)]
+    pub async fn wait_for_first_quorum(&self) {
+        if timeout(JOIN_WAIT, self.joined()).await.is_err() {
+            return;
+        }
+        // Fails only if the node has left.
+        let _ = self.watch_loading().wait_for(|is_loading| !is_loading).await;
+
+        while self.expects_quorum() {
+            sleep(FIRST_QUORUM_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether this node lacks the quorum, although its cluster has enough members.
+    ///
+    /// Members that only this node cannot reach count too: they can hold the quorum without it. A node that reaches no member marks
+    /// none as failed, so its view proves nothing.
+    fn expects_quorum(&self) -> bool {
+        let (quorum, _) = self.inner.publisher.quorum_at(now());
+        !quorum.held && quorum.visible > 1 && self.inner.publisher.node_count() >= quorum.needed
     }
 
     /// Creates a server layer that rejects calls while this node's side does not hold the quorum.
@@ -65,35 +128,35 @@ impl ClusterMembership {
     /// [`require_quorum`](Self::require_quorum), before their arguments are decoded. The layer does not keep the node
     /// running.
     ///
-    /// Give the cluster a [fixed size](crate::QuorumRule::FixedSize). With the default rule, the node logs a warning.
+    /// **The cluster needs a [fixed size](crate::QuorumRule::FixedSize).** Without one, `bind` of the server returns an error. If the
+    /// gate is inside of another layer, the server starts, and rejects these calls with the same advice.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() {
-    /// # let cluster = rpcnet_cluster::ClusterMembership::builder().join().await.expect("a port is free");
-    /// let server = rpcnet::Server::builder().layer(cluster.quorum_gate());
-    /// # }
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use rpcnet_cluster::{ClusterMembership, QuorumRule};
+    ///
+    /// let node = ClusterMembership::builder().quorum(QuorumRule::FixedSize(3.try_into()?)).join().await?;
+    /// let server = rpcnet::Server::builder().layer(node.quorum_gate()).bind("127.0.0.1:0").await?;
+    /// # Ok(()) }
     /// ```
     pub fn quorum_gate(&self) -> AuthorizeLayer {
         self.gate_durable_requests();
 
-        let publisher = Arc::clone(&self.inner.publisher);
-        AuthorizeLayer::new(move |call| {
-            if needs_quorum(call) { check_quorum(publisher.quorum_at(now())) } else { Ok(()) }
-        })
+        let (publisher, missing) = (Arc::clone(&self.inner.publisher), self.missing_for_writes());
+        let gate = AuthorizeLayer::new(move |call| match &missing {
+            _ if !needs_quorum(call) => Ok(()),
+            Some(missing) => Err(quorum_error(missing)),
+            None => check_quorum(publisher.quorum_at(now())),
+        });
+
+        if self.has_gossip() && !self.has_fixed_size() { gate.lacking(missing_size()) } else { gate }
     }
 
     /// Lets the server of this node continue the requests of durable methods only while it holds the quorum. Each gate calls
     /// this. For `rpcnet-app`.
     #[doc(hidden)]
     pub fn gate_durable_requests(&self) {
-        let had_gate = self.inner.publisher.has_quorum_gate.swap(true, std::sync::atomic::Ordering::Relaxed);
-
-        if !had_gate && self.inner.has_default_quorum {
-            tracing::warn!(
-                "`quorum_gate` uses a majority that follows the members, so replaced nodes can give both sides of a partition the \
-                 quorum, or neither; set RPCNET_CLUSTER_SIZE or `QuorumRule::FixedSize` to the most nodes that run at once"
-            );
-        }
+        self.inner.publisher.has_quorum_gate.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Creates the layer of [`quorum_gate`](Self::quorum_gate) for a node that starts before the server serves. For `rpcnet-app`.
@@ -178,9 +241,18 @@ impl ClusterMembership {
     }
 }
 
+pub(super) fn missing_size() -> MissingSetting {
+    MissingSetting::new(
+        "RPCNET_CLUSTER_SIZE=N",
+        "a quorum for writes needs a fixed number, or replaced nodes can give it to both sides of a partition. N is the most nodes that \
+         ever run at once. If your code sets the quorum rule or builds the node, use `QuorumRule::FixedSize(N)` there",
+    )
+}
+
+/// A query runs no handler. Its rejection would fail the keyed calls of the workers that hold the quorum.
 fn needs_quorum(call: &ServerRequest) -> bool {
     let is_read = call.descriptor().is_some_and(|method| method.idempotency == Idempotency::Read);
-    !is_read && !call.method().starts_with("rpcnet/")
+    !is_read && !call.is_query() && !call.method().starts_with("rpcnet/")
 }
 
 /// Checks a quorum, of which `is_valid` states whether it has not expired.
@@ -190,9 +262,7 @@ fn check_quorum((quorum, is_valid): (Quorum, bool)) -> Result<(), Status> {
     }
     let Quorum { visible, needed, total, .. } = quorum;
     let message = if total == 0 {
-        "quorum not known yet: this node has started less than 5 s ago, has not reached its seeds, cannot join a seed that \
-         responds (see its log), has started in the minority of a partition, or has left the cluster; retry in a few seconds"
-            .to_owned()
+        "quorum lost: this node has left the cluster".to_owned()
     } else if visible < needed {
         format!(
             "quorum lost: {visible} of {total} nodes are reachable and {needed} are needed; writes are rejected until \
@@ -222,8 +292,8 @@ mod tests {
             check_quorum((quorum, is_valid)).map_err(|status| status.message().to_owned())
         };
         assert_eq!(error(3, 2, 3, true, true), Ok(()));
-        let not_known = error(0, 1, 0, false, true).unwrap_err();
-        assert!(not_known.starts_with("quorum not known yet"), "{not_known}");
+        let left = error(0, 0, 0, false, true).unwrap_err();
+        assert!(left.contains("has left the cluster"), "{left}");
         let lost = error(2, 3, 5, false, true).unwrap_err();
         assert!(lost.contains("2 of 5 nodes are reachable and 3 are needed"), "{lost}");
         let paused = error(5, 3, 5, true, false).unwrap_err();

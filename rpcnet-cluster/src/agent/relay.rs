@@ -42,7 +42,7 @@ impl ClusterMembership {
         let restricted =
             worker.tag(IDENTITY_TAG).and_then(|name| transport.with_expected_server(Identity::new(name)));
         let channel = Channel::builder(addr).transport(restricted.unwrap_or(transport)).options(options);
-        match channel.connect_lazy().call(method, argument).await {
+        match channel.cluster_name(self.cluster_name()).connect_lazy().call(method, argument).await {
             Err(error) if error.reason() == Some(Reason::PermissionDenied) && error.code() == Some(Code::FailedPrecondition) => {
                 Ok(Err("it does not trust the relaying worker; list that one in its `ServerBuilder::trust_gateways`".to_owned()))
             }

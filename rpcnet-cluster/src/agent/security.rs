@@ -51,6 +51,7 @@ const FORMAT_VERSION: u32 = 1;
 /// let server = Server::builder().transport(security.tls()).bind("0.0.0.0:7001").await?;
 /// let node = ClusterMembership::builder()
 ///     .bind_addr("0.0.0.0:7946")
+///     .cluster_name("shop")
 ///     .security(&security)
 ///     .advertise(server.local_addr())
 ///     .join()

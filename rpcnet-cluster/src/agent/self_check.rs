@@ -11,19 +11,7 @@ use rpcnet::{
 };
 use tracing::warn;
 
-use crate::{
-    base::{IDENTITY_TAG, Node},
-    membership::is_loopback,
-};
-
-pub(super) fn warn_about_cluster_name(name: &str, addr: SocketAddr) {
-    if name == "rpcnet" && !is_loopback(addr) {
-        warn!(
-            "this cluster has the default name, so it can merge with another one that has the same gossip key or none; give each new \
-             cluster its own `cluster_name` or RPCNET_CLUSTER. Renaming a running cluster splits it"
-        );
-    }
-}
+use crate::base::{IDENTITY_TAG, Node};
 
 /// Logs a warning if selectors would not match the tag as it seems to be written.
 pub(super) fn warn_about_tag(key: &str, value: &str) {

@@ -16,6 +16,9 @@ impl ClusterMembership {
     /// Clients then send this worker only calls to these services, and need no selector. A worker that announces nothing gets
     /// calls to all services, until it has rejected their methods as unknown.
     ///
+    /// A server without a [cluster name](rpcnet::ServerBuilder::cluster_name) gets that of this node, unless a node of another cluster
+    /// announces it too.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use rpcnet::Server;
@@ -52,8 +55,9 @@ impl ClusterMembership {
     }
 
     /// Lets clients with a list of addresses find out that other clients know this server by the id of its node. The
-    /// server also learns when the node was absent, and when it may continue durable requests.
+    /// server also learns its cluster, when the node was absent, and when it may continue durable requests.
     pub(super) fn announce_to_clients_of(&self, server: &Server) {
+        server.worker_settings().cluster_names.insert(self.cluster_name().to_owned());
         server.worker_settings().durable_host.get_or_insert(Arc::new(NodeAsHost::new(self)));
 
         if self.has_gossip() {

@@ -53,8 +53,9 @@ impl ClusterMembership {
     /// # Ok(()) }
     /// ```
     ///
-    /// The methods return the members, the server's call counts and its access rules. **Without an access rule for `rpcnet/*` or `*`,
-    /// every client that can connect may read them.** The texts of errors need a rule for `rpcnet/*`, or an unsecured loopback port.
+    /// The methods return the members, the server's call counts and its access rules. **Without access rules, every client that
+    /// can connect may read them.** With rules, operators need one for `rpcnet/*` or `*`: see [`allow`](rpcnet::ServerBuilder::allow). The
+    /// texts of errors need a rule for `rpcnet/*`, or an unsecured loopback port.
     /// The methods do not keep the node running. Those of [`rpcnet::requests`] come with them.
     ///
     /// The server also starts to log its full limits, each with the caller that holds most of it.

@@ -86,8 +86,12 @@ impl ViewPublisher {
         self.view.read(|nodes| nodes.values().cloned().collect())
     }
 
+    pub(super) fn node_count(&self) -> usize {
+        self.view.read(BTreeMap::len)
+    }
+
     pub(super) fn has_peers(&self) -> bool {
-        self.view.read(|nodes| nodes.len() > 1)
+        self.node_count() > 1
     }
 
     pub(super) fn node(&self, id: NodeId) -> Option<Node> {

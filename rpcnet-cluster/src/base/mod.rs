@@ -41,9 +41,7 @@ pub(crate) use node::DEPARTED_MEMBERS_MAX;
 pub(crate) use published_view::{PublishedView, Subscription, View};
 pub(crate) use sliding_window::SlidingWindow;
 pub(crate) use slow_start::slow_start_factor;
-pub(crate) use tags::{
-    CUT_OFF_VALUE, LEAVING_TAG, LEAVING_VALUE, NOT_READY_TAG, STARTING_VALUE, split_services,
-};
+pub(crate) use tags::{LEAVING_TAG, LEAVING_VALUE, NOT_READY_TAG, STARTING_VALUE, split_services};
 pub(crate) use time::{DELAY_MAX, add_clamped};
 
 /// Returns whether `count` is more than half of `total`. If so many workers fail, they probably have a common cause.

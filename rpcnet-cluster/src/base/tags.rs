@@ -22,13 +22,10 @@ pub const DRAINING_TAG: &str = "rpcnet.draining";
 /// The value of [`DRAINING_TAG`] for an `App` that does not serve yet.
 pub(crate) const STARTING_VALUE: &str = "starting";
 
-/// The tag of a node whose shutdown has begun, and which follows the rules in `partition/shutdown.rs`. [`DRAINING_TAG`] promises
-/// neither: operators set it too.
+/// The tag of a node whose shutdown has begun, with any value. If the node goes silent, it has left. [`DRAINING_TAG`] does not promise
+/// that: operators set it too.
 pub(crate) const LEAVING_TAG: &str = "rpcnet.leaving";
-
-/// The values of [`LEAVING_TAG`]: the usual one, and that of a node that may be cut off from the nodes that stay. They need the same space.
 pub(crate) const LEAVING_VALUE: &str = "yes";
-pub(crate) const CUT_OFF_VALUE: &str = "cut";
 
 /// The tag of a worker that reports itself as not ready. Its value is the reason.
 pub(crate) const NOT_READY_TAG: &str = "rpcnet.not_ready";

@@ -84,7 +84,7 @@ impl AttemptRecorder {
     /// Starts an attempt. Call it after the connection is open: connecting does not show how fast the worker responds.
     #[inline]
     pub(super) fn start(permit: InFlightGuard, request: &Request, routing: Routing, now: Instant) -> Self {
-        let key = HealthKey { method: request.dispatch_id(), selection: routing.selection };
+        let key = HealthKey { method: request.method, selection: routing.selection };
         let stage = if request.items.is_some() { Stage::Sending } else { Stage::Waiting };
 
         // A healthy worker can be silent for seconds: it waits for the lease of the worker that got the first attempt.

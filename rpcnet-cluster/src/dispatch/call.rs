@@ -137,11 +137,11 @@ impl Call<'_> {
     /// Runs `update` on the record of the call's method.
     #[inline]
     pub(super) fn with_record<T>(&self, now: Instant, update: impl FnOnce(&mut MethodRecord) -> T) -> T {
-        self.shared.methods.update(now, self.shared.selection.method_key(self.request.dispatch_id()), update)
+        self.shared.methods.update(now, self.shared.selection.method_key(self.request.method), update)
     }
 
     pub(super) fn health_key(&self) -> HealthKey {
-        HealthKey { method: self.request.dispatch_id(), selection: self.shared.selection.id() }
+        HealthKey { method: self.request.method, selection: self.shared.selection.id() }
     }
 
     /// Returns whether a call without a deadline has waited too long for capacity. The limit is the same as in a

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use rpcnet::{Executed, Reason, Response, Status};
 
-use super::{call::Call, generic_service::GenericService};
+use super::call::Call;
 use crate::{
     endpoint::Endpoint,
     registry::{Snapshot, Worker},
@@ -20,8 +20,7 @@ pub(super) fn wait_for_failure(call: &Call<'_>, addr: SocketAddr) -> impl Future
     async move {
         // Without another worker, the stream stays: only gossip may have failed.
         let must_move = |snapshot: &Arc<Snapshot>| {
-            has_failed(snapshot, addr)
-                && snapshot.workers.iter().any(|worker| is_successor(worker, &snapshot.workers))
+            has_failed(snapshot, addr) && snapshot.workers.iter().any(&is_successor)
         };
         if snapshots.wait_for(must_move).await.is_err() {
             // The source of the registry has ended.
@@ -63,7 +62,7 @@ fn has_better_worker(call: &Call<'_>, addr: SocketAddr) -> impl Fn() -> bool + S
 
     move || {
         let workers = &snapshots.borrow().workers;
-        let mut successors = workers.iter().filter(|worker| is_successor(worker, workers));
+        let mut successors = workers.iter().filter(|worker| is_successor(worker));
 
         if let Some(key) = key {
             let can_serve = |worker: &&Worker| {
@@ -82,16 +81,11 @@ fn has_better_worker(call: &Call<'_>, addr: SocketAddr) -> impl Fn() -> bool + S
     }
 }
 
-/// Returns a condition for a worker and the list that contains it.
-fn is_successor(call: &Call<'_>) -> impl Fn(&Worker, &[Worker]) -> bool + use<> {
+fn is_successor(call: &Call<'_>) -> impl Fn(&Worker) -> bool + use<> {
     let (method, selector) = (call.request.name.clone(), call.shared.selection.selector().cloned());
-    let generic = GenericService::of(call.request);
-
-    move |worker, workers| {
-        let selector = selector.as_ref();
+    move |worker| {
         !worker.is_draining()
             && worker.may_serve(&method)
-            && selector.is_none_or(|selector| selector.matches(&worker.tags))
-            && generic.as_ref().is_none_or(|service| service.accepts(worker, workers, selector))
+            && selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
     }
 }

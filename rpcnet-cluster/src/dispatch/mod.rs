@@ -19,7 +19,6 @@ mod call_report;
 mod driver;
 mod failed_attempts;
 mod failed_worker;
-mod generic_service;
 mod handover;
 mod hedge;
 mod latency_histogram;

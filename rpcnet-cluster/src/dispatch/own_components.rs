@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rpcnet::{
     CallOptions, Code, ConnectError, Context, Executed, Reason, Request, Status,
-    workspace::{OwnCalls, TypeMatch, service_of, watch},
+    workspace::{OwnCalls, service_of, watch},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -194,11 +194,7 @@ impl OwnComponents {
         request: &Request,
         until: Instant,
     ) -> Result<Target, &'static str> {
-        let own_types = self.calls.compare_types(request);
-        if !self.is_used() || self.state_of(request).is_none() || own_types == TypeMatch::Other {
-            return Ok(Target::Cluster);
-        }
-        if is_untraceable(shared, request) {
+        if !self.is_used() || self.state_of(request).is_none() || is_untraceable(shared, request) {
             return Ok(Target::Cluster);
         }
 
@@ -226,20 +222,16 @@ impl OwnComponents {
         });
 
         let (draining, serving): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| other.is_draining());
-        let has_service = |worker: &Worker, connected: Result<(), Status>| {
-            connected.is_ok() && is_as_suitable(worker, request, own_types)
+        let can_serve = |worker: &Worker, connected: Result<(), Status>| {
+            connected.is_ok() && has_service(worker, request)
         };
-        if connect_until_found(&serving, connect_deadline(until), has_service).await {
-            return Ok(if own_types == TypeMatch::Same {
-                Target::ClusterBefore(instance)
-            } else {
-                Target::Cluster
-            });
+        if connect_until_found(&serving, connect_deadline(until), can_serve).await {
+            return Ok(Target::ClusterBefore(instance));
         }
 
-        // The registry of a node that has left still lists the workers that have stopped since. Only a refusal proves that.
+        // The registry of a node that has left still lists the workers that have stopped since. Only its address proves that.
         let has_records =
-            |_: &Worker, connected: Result<(), Status>| !connected.is_err_and(|status| is_refused(&status));
+            |_: &Worker, connected: Result<(), Status>| !connected.is_err_and(|status| is_gone(&status));
         if needs_handover && connect_until_found(&draining, connect_deadline(until), has_records).await {
             return Err("another worker is draining, and can have the record of the request id");
         }
@@ -276,9 +268,9 @@ impl OwnComponents {
 
             // A list shows no drain, so the call has already asked such a worker. It has skipped a draining member.
             let is_running = |worker: &Worker, connected: Result<(), Status>| match connected {
-                Ok(()) => is_as_suitable(worker, request, TypeMatch::Similar),
+                Ok(()) => has_service(worker, request),
                 Err(status) if may_be_draining(&status) => worker.is_draining(),
-                Err(status) => !is_refused(&status),
+                Err(status) => !is_gone(&status),
             };
             if connect_until_found(
                 &Vec::from_iter(others),
@@ -305,19 +297,15 @@ impl OwnComponents {
     }
 }
 
-/// Returns whether a connected worker has the service of a call, with types that match as well as those of this process.
-fn is_as_suitable(worker: &Worker, request: &Request, own_types: TypeMatch) -> bool {
-    let Some(announced) = worker.endpoint().server_types() else { return true };
+/// Returns whether a connected worker has the service of a call.
+fn has_service(worker: &Worker, request: &Request) -> bool {
+    let Some(announced) = worker.endpoint().channel().announced_services() else { return true };
 
     // A hello has room for 1000 entries. A server with more methods announces only their versions.
-    let has_service = announced.serves(service_of(&request.name).unwrap_or_default()).unwrap_or_else(|| {
+    announced.serves(service_of(&request.name).unwrap_or_default()).unwrap_or_else(|| {
         let is_member = worker.services().next().is_some();
         is_member || request.fingerprint == 0 || announced.has_version(request.method, request.fingerprint)
-    });
-
-    let types =
-        request.options.get_type_arguments().map_or(TypeMatch::Same, |types| announced.compare(types));
-    has_service && (types == TypeMatch::Same || types == own_types)
+    })
 }
 
 /// Only a channel marks an attempt as older than the records.
@@ -325,8 +313,10 @@ fn is_untraceable(shared: &ClientShared, request: &Request) -> bool {
     request.tracking_id().is_some_and(|id| shared.request_ids.is_untraceable(id))
 }
 
-fn is_refused(connect_failure: &Status) -> bool {
-    connect_failure.cause().and_then(|cause| cause.downcast_ref()).is_some_and(ConnectError::is_refused)
+/// Returns whether no worker of this cluster runs at the address: its port is closed, or belongs to another cluster.
+fn is_gone(connect_failure: &Status) -> bool {
+    let error = connect_failure.cause().and_then(|cause| cause.downcast_ref::<ConnectError>());
+    error.is_some_and(|error| error.is_refused() || error.is_other_cluster())
 }
 
 /// Returns whether `is_wanted` holds for a worker and the result of connecting to it. The registry still lists a worker that has just

@@ -12,17 +12,14 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use rpcnet::{MethodId, Request, workspace::TypeMatch};
+use rpcnet::{MethodId, Request};
 use siphasher::sip::SipHasher13;
 use uuid::Uuid;
 
 use crate::{
     balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
     base::{Instance, Standing},
-    dispatch::{
-        generic_service::GenericService,
-        methods::{MethodKey, Methods},
-    },
+    dispatch::methods::{MethodKey, Methods},
     registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
 
@@ -125,29 +122,11 @@ impl WorkerSelection {
         self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
     }
 
-    /// Returns whether the worker matches the selector, and may have the method. It can be draining, or have only similar types.
+    /// Returns whether the worker matches the selector, and may have the method. It can be draining.
     pub(crate) fn serves(&self, worker: &Worker, request: &Request) -> bool {
         self.selects(worker)
             && worker.may_serve(&request.name)
             && !worker.endpoint().lacks_method(request.method)
-            && GenericService::of(request).is_none_or(|service| service.compare(worker) != TypeMatch::Other)
-    }
-
-    /// Returns whether the worker may have the service of a new call, with its type arguments.
-    #[inline]
-    pub(crate) fn has_service(&self, worker: &Worker, request: &Request) -> bool {
-        let has_types = |service: GenericService| {
-            service.accepts(worker, &self.registry.snapshot().workers, self.selector())
-        };
-        worker.may_serve(&request.name) && GenericService::of(request).is_none_or(has_types)
-    }
-
-    /// Returns whether a new call must leave `target` if that turns out to have only similar type arguments.
-    #[inline]
-    pub(crate) fn needs_same_types(&self, target: Instance, request: &Request) -> bool {
-        GenericService::of(request).is_some_and(|service| {
-            service.has_own_worker_besides(target, &self.registry.snapshot().workers, self.selector())
-        })
     }
 
     /// Returns the store that all workers of a method share for as long as this snapshot is valid.
@@ -159,7 +138,7 @@ impl WorkerSelection {
         snapshot: &Arc<Snapshot>,
         request: &Request,
     ) -> Option<Uuid> {
-        if let Some(store) = self.state_for(now, snapshot).common_stores.get(&request.dispatch_id()) {
+        if let Some(store) = self.state_for(now, snapshot).common_stores.get(&request.method) {
             return Some(*store);
         }
 
@@ -172,7 +151,7 @@ impl WorkerSelection {
 
         let known = &mut self.state_for(now, snapshot).common_stores;
         if known.len() < Methods::RECORDS_MAX {
-            known.insert(request.dispatch_id(), store);
+            known.insert(request.method, store);
         }
         Some(store)
     }
@@ -220,7 +199,7 @@ impl WorkerSelection {
         is_suitable: impl Fn(&Worker) -> bool,
     ) -> Option<&'a Worker> {
         let check = |index: usize| {
-            check_worker(now, request.dispatch_id(), &snapshot.workers[index], &is_suitable)
+            check_worker(now, request.method, &snapshot.workers[index], &is_suitable)
                 .map(|worker| worker.for_call(request))
         };
         let state = &mut *self.state_for(now, snapshot);
@@ -229,7 +208,7 @@ impl WorkerSelection {
         {
             return Some(&snapshot.workers[index]);
         }
-        state.refresh_subset(now, snapshot, request.dispatch_id());
+        state.refresh_subset(now, snapshot, request.method);
         let index = state.picker.pick_by_sampling(&state.subset, check)?;
         state.bursts.start(now, index);
         Some(&snapshot.workers[index])

@@ -91,7 +91,7 @@ impl Verdict {
         match failure.kind {
             FailureKind::Error => Self::of(&failure.status),
             FailureKind::NotExecuted(_) => Self::REFUSED,
-            FailureKind::Note(_) | FailureKind::RunsAtPort | FailureKind::OtherTypes => Self::UNSENT,
+            FailureKind::Note(_) | FailureKind::RunsAtPort => Self::UNSENT,
             FailureKind::Full => Self { health: Ending::Full, ..Self::UNSENT },
         }
     }

@@ -22,7 +22,6 @@ mod reachability;
 mod starting;
 
 use std::{
-    borrow::Cow,
     fmt,
     net::SocketAddr,
     sync::{
@@ -37,8 +36,7 @@ use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, Status,
     transport::Transport,
     workspace::{
-        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, ServerTypes, task, text::Printable,
-        watch,
+        ClusterRequestIds, ConnectionProbe, LastingFault, ServerRecords, task, text::Printable, watch,
     },
 };
 use tokio::{
@@ -74,6 +72,7 @@ pub(crate) struct EndpointFactory {
     pub(crate) request_ids: Arc<ClusterRequestIds<Instance>>,
     peer_groups: Arc<PeerGroups>,
     connect_timeout: Duration,
+    cluster_name: Option<Arc<str>>,
     node_reports: mpsc::Sender<NodeReport>,
 }
 
@@ -85,13 +84,15 @@ impl EndpointFactory {
             request_ids: Arc::default(),
             peer_groups: Arc::default(),
             connect_timeout,
+            cluster_name: None,
             node_reports,
         }
     }
 
     pub(crate) fn with_settings(self, balancer: &Balancer) -> Self {
         let peer_groups = Arc::new(PeerGroups::new(balancer.ejection));
-        Self { peer_groups, connect_timeout: balancer.connect_timeout, ..self }
+        let cluster_name = balancer.cluster_name.clone();
+        Self { peer_groups, connect_timeout: balancer.connect_timeout, cluster_name, ..self }
     }
 
     /// Creates the endpoint of one process. Does not connect. If `identity` is set and the transport verifies identities, it
@@ -109,6 +110,7 @@ impl EndpointFactory {
             .transport(restricted.unwrap_or_else(|| Arc::clone(&self.transport)))
             .connect_timeout(self.connect_timeout)
             .cluster_request_ids(Arc::clone(&self.request_ids))
+            .optional_cluster_name(self.cluster_name.as_deref())
             .skip_starting_server()
             .connect_lazy();
         Arc::new(Endpoint {
@@ -123,7 +125,6 @@ impl EndpointFactory {
             is_reachable: AtomicBool::new(true),
             missing_methods: MissingMethods::default(),
             first_store: OnceLock::new(),
-            first_types: OnceLock::new(),
             state: Mutex::default(),
             node_reports: self.node_reports.clone(),
         })
@@ -145,8 +146,6 @@ pub(crate) struct Endpoint {
     missing_methods: MissingMethods,
     /// The shared store that a member has first announced. Each keyed call reads it for all workers, so it has no lock.
     first_store: OnceLock<Option<Uuid>>,
-    /// The type arguments that a member has announced.
-    first_types: OnceLock<ServerTypes>,
     state: Mutex<EndpointState>,
     /// Whether `state.reachability` is `Reachable`. Each call checks several workers, and locking them would cost more than the
     /// selection itself.
@@ -365,17 +364,6 @@ impl Endpoint {
             return store()?;
         }
         *self.first_store.get().or_else(|| store().map(|store| self.first_store.get_or_init(|| store)))?
-    }
-
-    /// Returns what the worker has announced about its services, or `None` if it needs a connection for that.
-    pub(crate) fn server_types(&self) -> Option<Cow<'_, ServerTypes>> {
-        // A restarted member gets a new endpoint. An address in a list can lead to another program after a restart.
-        if self.instance.generation == Instance::UNKNOWN_GENERATION {
-            return self.channel.server_types().map(Cow::Owned);
-        }
-
-        let announced = || self.channel.server_types().map(|types| self.first_types.get_or_init(|| types));
-        self.first_types.get().or_else(announced).map(Cow::Borrowed)
     }
 
     /// Returns the last failure of the worker.

@@ -154,8 +154,8 @@ impl MembershipConfig {
         self
     }
 
-    /// Sets which side of a network partition holds the quorum. Default: [`QuorumRule::Majority`]. Must be the same on
-    /// all nodes.
+    /// Sets which side of a network partition holds the quorum. Default: [`QuorumRule::Majority`], which permits no
+    /// gated writes. Must be the same on all nodes.
     #[must_use]
     pub fn quorum(mut self, rule: QuorumRule) -> Self {
         self.quorum = rule;

@@ -11,7 +11,7 @@ use super::detection::{FailureDetector, Prober};
 use super::lifecycle::{Lifecycle, exclusion};
 use super::message::{Envelope, hash};
 use super::table::{MemberRecord, MemberTable, Observation, Transition};
-use crate::base::{CUT_OFF_VALUE, LEAVING_TAG, LEAVING_VALUE, NodeId, NodeState};
+use crate::base::{LEAVING_TAG, NodeId, NodeState};
 use crate::partition::{MemberChange, PartitionDetector, PeerReport, QuorumRule, ViewSnapshot};
 
 /// A node with a worse local health score does not decide whether a loss is a partition, because its own observations
@@ -31,30 +31,23 @@ pub(super) fn report_transition(
     partitions: &mut PartitionDetector,
     now: Instant,
     rule: &QuorumRule,
-    table: &MemberTable,
     transition: &Transition,
 ) -> Option<Observation> {
+    if !transition.changes_state() {
+        return None;
+    }
+
     let record = &transition.current.record;
     let change = MemberChange {
         id: record.id,
         previous: transition.previous_state(),
         current: transition.current.state,
         crashed: record.status.suspicion_reports.confirmed_dead_count() > 0,
-        is_leaving: is_leaving(record),
-        is_cut_off: is_cut_off(record),
+        is_leaving: record.tags.map.contains_key(LEAVING_TAG),
         restarted: transition.change.generation,
         counts_for_quorum: counts_for_quorum(rule, record),
         addr: record.profile.addr,
     };
-
-    if change.is_leaving && change.id == table.local_id() {
-        let staying = table.visible_records().filter(|record| !is_leaving(record));
-        partitions.handle_shutdown(staying.map(|record| record.id));
-    }
-    partitions.update_witnesses(&change);
-    if !transition.changes_state() {
-        return None;
-    }
     partitions.handle_member_change(now, &change, node_hash(record.id));
 
     let is_excluded = change.current == NodeState::Failed && partitions.is_on_quorum_side();
@@ -148,28 +141,6 @@ fn counts_for_quorum(rule: &QuorumRule, record: &MemberRecord) -> bool {
         QuorumRule::Tagged { key, value } => record.tags.map.get(key) == Some(value),
         _ => true,
     }
-}
-
-fn is_leaving(record: &MemberRecord) -> bool {
-    record.tags.map.contains_key(LEAVING_TAG)
-}
-
-fn is_cut_off(record: &MemberRecord) -> bool {
-    record.tags.map.get(LEAVING_TAG).is_some_and(|value| value == CUT_OFF_VALUE)
-}
-
-/// Returns the new record of this node if it is leaving, and has lost its witnesses or found the quorum again.
-pub(super) fn announce_cut_off(
-    partitions: &PartitionDetector,
-    record: &MemberRecord,
-) -> Option<MemberRecord> {
-    if partitions.is_cut_off() == is_cut_off(record) {
-        return None;
-    }
-
-    let mut record = record.clone();
-    record.tags.set(LEAVING_TAG, if partitions.is_cut_off() { CUT_OFF_VALUE } else { LEAVING_VALUE }).ok()?;
-    Some(record)
 }
 
 fn node_hash(id: NodeId) -> u16 {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::base::{DEPARTED_MEMBERS_MAX, NodeId, NodeState};
+use crate::base::{NodeId, NodeState};
 
 /// Members that stop responding within this time may have been disconnected by one network failure.
 pub(crate) const BURST_WINDOW: Duration = Duration::from_secs(5);
@@ -25,8 +25,6 @@ pub(crate) struct MemberChange {
     pub(crate) crashed: bool,
     /// The member has announced its shutdown.
     pub(crate) is_leaving: bool,
-    /// The member is leaving, and has lost its witnesses; see `shutdown`.
-    pub(crate) is_cut_off: bool,
     /// The member is a new process.
     pub(crate) restarted: bool,
     /// The member counts for the quorum; `false` only for a member without the tag of [`QuorumRule::Tagged`].
@@ -42,8 +40,6 @@ pub(crate) struct LostMember {
     /// When the member became suspect. This is closer to the time of the failure than `failed_at`.
     pub(crate) silent_since: Instant,
     pub(crate) failed_at: Instant,
-    /// The member failed in the first seconds after this node had met it.
-    pub(crate) had_just_joined: bool,
     pub(crate) is_leaving: bool,
     pub(crate) crashed: bool,
     pub(crate) counts_for_quorum: bool,
@@ -60,8 +56,6 @@ pub(crate) struct Baseline {
     /// Visible members that are not part of the baseline yet. Before the first baseline is formed, these are all members.
     pub(crate) newcomers: BTreeSet<NodeId>,
     pub(crate) lost: BTreeMap<NodeId, LostMember>,
-    /// Newcomers that have failed. Other nodes may have added them to their baselines.
-    pub(crate) lost_newcomers: BTreeMap<NodeId, LostMember>,
     /// When members joined, for those that this node met within the last seconds. They may be part of the baseline already.
     pub(crate) joined_at: BTreeMap<NodeId, Instant>,
     /// Visible members of the baseline that were lost and came back recently.
@@ -86,9 +80,6 @@ impl Baseline {
     /// Applies a changed member state. `hash` is the hash of the member's id.
     pub(crate) fn apply_change(&mut self, now: Instant, change: &MemberChange, hash: u16) {
         let MemberChange { id, previous, current, .. } = *change;
-        if current != NodeState::Failed {
-            self.lost_newcomers.remove(&id);
-        }
         match (previous.is_some_and(NodeState::is_visible), current.is_visible()) {
             (false, true) => {
                 self.visible_node_count += 1;
@@ -108,18 +99,19 @@ impl Baseline {
                 let silent_since = self.suspected_since.remove(&id).unwrap_or(now);
                 let is_newcomer = self.newcomers.remove(&id);
                 self.returned.remove(&id);
-                if current == NodeState::Failed {
+                // Until the first baseline is formed, each member that this node has met may belong to it.
+                if current == NodeState::Failed && (!is_newcomer || !self.is_formed) {
                     let MemberChange { is_leaving, crashed, counts_for_quorum, addr, .. } = *change;
                     let member = LostMember {
                         silent_since,
                         failed_at: now,
-                        had_just_joined: self.joined_at.contains_key(&id),
                         is_leaving,
                         crashed,
                         counts_for_quorum,
                         addr,
                     };
-                    self.record_loss(id, member, is_newcomer);
+                    self.lost.insert(id, member);
+                    self.last_change = Some(now);
                 }
             }
             // The member had left before it was marked as failed, so it is not missing.
@@ -142,19 +134,9 @@ impl Baseline {
         }
     }
 
-    fn record_loss(&mut self, id: NodeId, member: LostMember, is_newcomer: bool) {
-        // Until the first baseline is formed, each member that this node has met may belong to it.
-        if !is_newcomer || !self.is_formed {
-            self.lost.insert(id, member);
-            self.last_change = Some(member.failed_at);
-        } else if self.lost_newcomers.len() < DEPARTED_MEMBERS_MAX {
-            self.lost_newcomers.insert(id, member);
-        }
-    }
-
-    /// Returns whether members of the baseline or newcomers are missing.
+    /// Returns whether members of the baseline are missing.
     pub(crate) fn has_losses(&self) -> bool {
-        !self.lost.is_empty() || !self.lost_newcomers.is_empty()
+        !self.lost.is_empty()
     }
 
     /// Returns whether a lost member became suspect at about this time.
@@ -177,10 +159,9 @@ impl Baseline {
         self.visible_node_count - self.newcomers.len()
     }
 
-    /// Returns whether most members are visible, both with and without the newcomers.
+    /// Returns whether most members of the baseline are visible.
     pub(crate) fn is_mostly_visible(&self) -> bool {
         self.visible_member_count() > self.lost.len()
-            && self.visible_node_count > self.lost.len() + self.lost_newcomers.len()
     }
 
     /// Returns whether this node sees no other member.
@@ -226,11 +207,6 @@ impl Baseline {
         self.visible_node_count - self.unresponsive.len()
     }
 
-    /// Returns whether a newcomer is lost or unresponsive.
-    pub(crate) fn has_unreachable_newcomers(&self) -> bool {
-        !self.lost_newcomers.is_empty() || !self.unresponsive.is_disjoint(&self.newcomers)
-    }
-
     /// Forms the first baseline from all members that this node has met.
     pub(crate) fn form(&mut self) {
         self.is_formed = true;
@@ -243,6 +219,5 @@ impl Baseline {
         self.newcomers.clear();
         self.returned.clear();
         self.lost.clear();
-        self.lost_newcomers.clear();
     }
 }

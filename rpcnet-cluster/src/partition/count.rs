@@ -4,11 +4,7 @@ use std::time::Instant;
 
 use tracing::debug;
 
-use super::{
-    PartitionDetector, Quorum, QuorumRule, ViewSnapshot, baseline::LostMember, quorum::QuorumCount,
-    split::Split,
-};
-use crate::base::NodeId;
+use super::{PartitionDetector, Quorum, QuorumRule, ViewSnapshot, quorum::QuorumCount, split::Split};
 
 impl PartitionDetector {
     pub(super) fn update_quorum(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
@@ -52,29 +48,11 @@ impl PartitionDetector {
         self.baseline.is_mostly_visible() || self.holds_quorum(view)
     }
 
-    /// Counts the members for the quorum rule.
-    ///
-    /// Without a fixed size, newcomers cannot give this side the quorum, but their loss can take it away. They have formed their own baselines, in
-    /// which they count, so they could be a second majority.
     fn count_quorum(&self, view: &ViewSnapshot<'_>) -> QuorumCount {
-        if let Some(size) = self.quorum_rule.fixed_size() {
-            return self.count_of_size(size, view);
+        match self.quorum_rule.fixed_size() {
+            Some(size) => self.count_of_size(size, view),
+            None => self.count_baseline(view),
         }
-
-        let (count, baseline) = (self.count_baseline(view), &self.baseline);
-        if self.lacks_witness() {
-            return QuorumCount { reachable: 0, ..count };
-        }
-        if !self.quorum_rule.is_satisfied_by(count) || !baseline.has_unreachable_newcomers() {
-            return count;
-        }
-        // In its first seconds, a newcomer only matters for a tie. Otherwise processes in a crash loop could end the quorum.
-        let is_tie = count.reachable * 2 == count.total;
-        let has_just_joined = |id| baseline.newcomers.contains(&id) && baseline.joined_at.contains_key(&id);
-        let is_counted = |id| is_tie || baseline.is_responsive(id) || !has_just_joined(id);
-        let lost = baseline.lost_newcomers.iter().filter(|(_, member)| is_tie || !member.had_just_joined);
-        let with_newcomers = self.count_members(view, is_counted, lost.chain(&baseline.lost));
-        if self.quorum_rule.is_satisfied_by(with_newcomers) { count } else { with_newcomers }
     }
 
     /// Counts the members of the baseline.
@@ -89,22 +67,16 @@ impl PartitionDetector {
         if !is_by_tag && !view.is_isolated && reachable * 2 != total {
             return QuorumCount { reachable, total, has_lowest_id: false };
         }
-        self.count_members(view, |id| !self.baseline.newcomers.contains(&id), self.baseline.lost.iter())
-    }
 
-    /// Counts the visible members that `is_counted` accepts, and the `lost` ones.
-    fn count_members<'a>(
-        &self,
-        view: &ViewSnapshot<'_>,
-        is_counted: impl Fn(NodeId) -> bool,
-        lost: impl Iterator<Item = (&'a NodeId, &'a LostMember)>,
-    ) -> QuorumCount {
         let visible = (view.visible_members)();
-        let counted = visible.iter().filter(|&&(id, counts)| counts && is_counted(id));
+        let counted =
+            visible.iter().filter(|&&(id, counts)| counts && !self.baseline.newcomers.contains(&id));
         let is_reachable = |id| id == view.local_id || !view.is_isolated && self.baseline.is_responsive(id);
         let (reachable, mut unreachable): (Vec<_>, Vec<_>) =
             counted.map(|&(id, _)| id).partition(|&id| is_reachable(id));
-        unreachable.extend(lost.filter(|(_, member)| member.counts_for_quorum).map(|(&id, _)| id));
+        unreachable.extend(
+            self.baseline.lost.iter().filter(|(_, member)| member.counts_for_quorum).map(|(&id, _)| id),
+        );
         let has_lowest_id = match (reachable.iter().min(), unreachable.iter().min()) {
             (Some(own), Some(other)) => own < other,
             (own, None) => own.is_some(),

@@ -100,12 +100,5 @@ impl PartitionDetector {
         });
         split.extend(members);
         split.was_excluded |= was_excluded;
-        split.has_outdated_baseline |= was_excluded;
-    }
-
-    /// Returns whether the missing members may be the side with the quorum, whatever this node counts. A majority of an outdated
-    /// baseline can be a minority of the current one.
-    pub(super) fn may_miss_quorum_side(&self, split: &Split) -> bool {
-        split.has_outdated_baseline && self.baseline.has_losses() && !self.peer_reports.any_from_quorum_side()
     }
 }

@@ -1,7 +1,7 @@
 //! The quorum of a cluster with a fixed size, and how it changes the life of a partition.
 //!
 //! Two sides cannot both have more than half of the most nodes that run at once. The count therefore needs no memory of earlier
-//! members, no witnesses and no reports of peers. The baseline remains only for the events, and no rule may wait for its lost members.
+//! members, and no reports of peers. The baseline remains only for the events, and no rule may wait for its lost members.
 
 use std::time::Instant;
 

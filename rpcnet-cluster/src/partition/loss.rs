@@ -83,7 +83,6 @@ mod tests {
     fn a_burst_allows_for_a_fifth_of_the_members_outside_of_the_window() {
         let start = Instant::now();
         let lost_after = |secs: u64| LostMember {
-            had_just_joined: false,
             is_leaving: false,
             silent_since: start + Duration::from_secs(secs),
             failed_at: start,

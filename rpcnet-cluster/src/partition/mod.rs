@@ -15,13 +15,13 @@
 //! calls [`PartitionDetector::evaluate`] after inputs that changed something, and when [`PartitionDetector::next_timeout`]
 //! expires.
 //!
-//! With a `fixed_size`, the quorum is a share of that number. Otherwise it is a share of the *baseline*, the members of the last stable view. **Only a side that holds the quorum of the
-//! baseline may replace the baseline.** Otherwise two sides that lose their members gradually could each become the
-//! majority of the members that they still see.
+//! With a `fixed_size`, the quorum is a share of that number, and only such a quorum permits writes. Otherwise it is a share of the
+//! *baseline*, the members of the last stable view. This moving majority selects the side of the leader, and the majority of the events.
+//! **Only a side that holds the quorum of the baseline may replace the baseline.** Otherwise two sides that lose their members gradually
+//! could each become the majority of the members that they still see.
 //!
-//! The nodes do not agree on the baseline, because that would need consensus. A new or excluded node therefore relies on the
-//! reports of its peers, and a new member can take the quorum from a side but not give it. `departure` decides when missing members
-//! stop counting.
+//! The nodes do not agree on the baseline, because that would need consensus. If members change around a partition, both sides can
+//! therefore have a leader. `departure` decides when missing members stop counting.
 
 mod baseline;
 mod count;
@@ -31,7 +31,6 @@ mod fixed_size;
 mod loss;
 mod peer_reports;
 mod quorum;
-mod shutdown;
 mod split;
 #[cfg(test)]
 mod tests;
@@ -83,9 +82,6 @@ pub(crate) struct PartitionDetector {
     has_reconcile_hook: bool,
     baseline: Baseline,
     peer_reports: PeerReports,
-    /// The visible members that have reported a minority to this new node since its last message from the side with the quorum. Its
-    /// monitored peers can all be new too, and then report nothing.
-    minority_members: BTreeSet<NodeId>,
     /// The reported partition that has not healed yet.
     split: Option<Split>,
     isolated_since: Option<Instant>,
@@ -99,13 +95,6 @@ pub(crate) struct PartitionDetector {
     /// When this node resumed after a pause, until it has contacted a majority again.
     contact_needed_since: Option<Instant>,
     late_news: LateNews,
-    /// The witnesses of this node, once it has announced its shutdown; see `shutdown`.
-    witnesses: Option<BTreeSet<NodeId>>,
-    /// The staying nodes that have gone silent since this node, without a baseline, first met a leaving one. `None` before that.
-    silent_peers: Option<BTreeSet<NodeId>>,
-    /// A staying node has gone silent during a shutdown, and no node with the quorum has sent a message since.
-    has_lost_witness: bool,
-    has_logged_wait: bool,
     started_at: Option<Instant>,
     formed_at: Option<Instant>,
     is_established: bool,
@@ -141,13 +130,6 @@ impl PartitionDetector {
         self.peer_reports.record(now, peer, report);
     }
 
-    /// Must be called for each message of a visible, established member in a minority.
-    pub(crate) fn handle_contact_with_minority(&mut self, member: NodeId) {
-        if !self.baseline.is_formed {
-            self.minority_members.insert(member);
-        }
-    }
-
     /// Returns whether this node has belonged to a stable cluster for several seconds.
     pub(crate) fn is_established(&self) -> bool {
         self.is_established
@@ -172,8 +154,7 @@ impl PartitionDetector {
         let is_minority_of_split = self.split.as_ref().is_some_and(Split::must_reconcile);
         let misses_quorum =
             self.baseline.is_formed && self.baseline.has_losses() && !self.quorum.current.held;
-        let needs_witness = self.lacks_witness() || self.waits_for_witness();
-        (self.baseline.view_hash, is_minority_of_split || misses_quorum || needs_witness)
+        (self.baseline.view_hash, is_minority_of_split || misses_quorum)
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
@@ -184,7 +165,7 @@ impl PartitionDetector {
     ///
     /// The other side may have marked members of this side as failed, and that gossip can still arrive.
     pub(crate) fn has_missing_members(&self) -> bool {
-        self.split.is_some() || !self.baseline.lost.is_empty()
+        self.split.is_some() || self.baseline.has_losses()
     }
 
     /// Returns whether two thirds of the monitored peers see the same members as this node.
@@ -248,7 +229,6 @@ impl PartitionDetector {
             None => self.evaluate_losses(now, view),
         }
         self.update_quorum(now, view);
-        self.expire_lost_newcomers(now);
         self.is_established = self.formed_at.is_some_and(|at| elapsed_since(now, at) >= ESTABLISHED_AFTER);
         self.next_evaluation = self.needs_reevaluation().then_some(now + EVALUATION_INTERVAL);
     }
@@ -286,19 +266,14 @@ impl PartitionDetector {
         if self.has_fixed_size() {
             return self.form_baseline_of_size(now, view);
         }
-        if has_expired {
-            self.log_wait_for_witness();
-        }
         let is_stable = stable_for >= STABLE_AFTER || has_expired;
         if !is_stable || view.is_isolated || !self.peer_reports.are_fresh(now, view.observed) {
             return;
         }
         // This process may have started on the minority side of a partition. It does not know all missing members, so its own
         // baseline could wrongly give it the quorum.
-        let needs_confirmation = view.not_joined || !self.minority_members.is_empty();
         if self.peer_reports.indicate_minority()
-            || self.waits_for_witness()
-            || needs_confirmation && !self.peer_reports.any_from_quorum_side()
+            || view.not_joined && !self.peer_reports.any_from_quorum_side()
         {
             return;
         }
@@ -390,15 +365,6 @@ impl PartitionDetector {
         }
     }
 
-    /// Stops counting lost newcomers if this side has kept the quorum without them.
-    fn expire_lost_newcomers(&mut self, now: Instant) {
-        if self.quorum.current.held {
-            self.baseline
-                .lost_newcomers
-                .retain(|_, member| elapsed_since(now, member.failed_at) < STABLE_AFTER);
-        }
-    }
-
     /// Replaces the baseline if this node and its peers hold the quorum. Peers without it keep their baseline, and could later form
     /// a majority with the lost members.
     fn rebase_if_quorum_held(&mut self, view: &ViewSnapshot<'_>) {
@@ -453,8 +419,7 @@ impl PartitionDetector {
             split.is_partly_rejoined(now, &self.baseline, view.is_isolated) && self.holds_quorum(view);
         let is_mostly_rejoined =
             split.is_mostly_rejoined(&self.baseline, view.is_isolated) && self.sees_majority(view);
-        let is_rejoined = (is_partly_rejoined || is_mostly_rejoined) && !self.may_miss_quorum_side(&split);
-        if is_rejoined || self.is_replenished(&split, view) {
+        if is_partly_rejoined || is_mostly_rejoined || self.is_replenished(&split, view) {
             if split.must_reconcile() && !std::mem::replace(&mut split.has_become_youngest, true) {
                 self.outputs.push_back(PartitionOutput::BecomeYoungest);
             }

@@ -9,9 +9,9 @@ const REGAIN_DELAY: Duration = Duration::from_secs(5);
 
 /// The rule that decides which side of a network partition may continue as the cluster.
 ///
-/// Prefer [`FixedSize`](Self::FixedSize). The other rules count the members of the *baseline*: the last view that was stable for five
-/// seconds. Each node has its own baseline, so both sides can hold the quorum if nodes are replaced during a partition. A node can
-/// also wait for members that are gone.
+/// **Writes need [`FixedSize`](Self::FixedSize).** The other rules serve only the leader and the events about partitions. They count the
+/// members of the last view that was stable for five seconds. Each node has its own view, so both sides can have a leader if nodes are
+/// replaced during a partition. A node can also wait for members that are gone.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -32,15 +32,9 @@ pub enum QuorumRule {
     /// This is the default, because it needs no setting. It suits a leader for work that two nodes may do at once.
     #[default]
     Majority,
-    /// At least this number of nodes, and always more than half of the baseline.
-    ///
-    /// The quorum does not shrink with the cluster. For example, five nodes with
-    /// `AtLeast(3)` become read-only after three crashes. With [`Majority`](Self::Majority), the remaining two nodes keep the
-    /// quorum if the others crashed one after another.
-    AtLeast(NonZeroUsize),
     /// Like [`Majority`](Self::Majority), but counts only the nodes with this tag.
     ///
-    /// Use it for a cluster in which some nodes store the data and other nodes come and go. While no node has the tag, no
+    /// Use it for a cluster in which some nodes can be the leader and other nodes come and go. While no node has the tag, no
     /// side holds the quorum.
     Tagged {
         /// The name of the tag.
@@ -76,8 +70,8 @@ pub enum QuorumRule {
 pub struct Quorum {
     /// Whether this node's side holds the quorum, when the value was published.
     ///
-    /// After a pause of the process, the value is outdated for a moment. To decide whether a write is allowed, use
-    /// [`require_quorum`](crate::ClusterMembership::require_quorum), which detects this.
+    /// **It does not permit a write**: it is outdated for a moment after a pause of the process, and both sides can have it without a
+    /// fixed size. Use [`require_quorum`](crate::ClusterMembership::require_quorum), which checks both.
     ///
     /// The value becomes `false` as soon as too few nodes are reachable. It becomes `true` again after enough nodes have been
     /// reachable for five seconds. A node that was in the minority of a partition, or that the other nodes had marked as
@@ -112,7 +106,6 @@ impl QuorumRule {
         let majority = count.total / 2 + 1;
         match self {
             Self::FixedSize(size) => size.get() / 2 + 1,
-            Self::AtLeast(least) => majority.max(least.get()),
             Self::Majority | Self::Tagged { .. } => {
                 let is_tie = count.total > 0 && count.reachable * 2 == count.total;
                 if is_tie && count.has_lowest_id { count.reachable } else { majority }
@@ -198,7 +191,6 @@ mod tests {
 
     #[test]
     fn a_side_holds_the_quorum_by_its_size_or_by_the_lowest_id() {
-        let three = QuorumRule::AtLeast(NonZeroUsize::new(3).expect("three is not zero"));
         let of_four = QuorumRule::FixedSize(NonZeroUsize::new(4).expect("four is not zero"));
         let table = [
             // (rule, reachable, total, has the lowest id, holds the quorum)
@@ -209,11 +201,6 @@ mod tests {
             (&QuorumRule::Majority, 1, 2, true, true),
             (&QuorumRule::Majority, 1, 1, true, true),
             (&QuorumRule::Majority, 0, 0, false, false),
-            (&three, 3, 5, false, true),
-            (&three, 2, 2, true, false),
-            // Three of sixteen nodes are not a majority: otherwise both sides could hold the quorum.
-            (&three, 3, 16, true, false),
-            (&three, 2, 4, true, false),
             (&of_four, 3, 4, false, true),
             (&of_four, 2, 4, true, false),
         ];
@@ -253,13 +240,12 @@ mod tests {
         fn at_most_one_side_holds_the_quorum_for_any_rule_and_any_partition(
             sides in proptest::collection::vec(0_usize..4, 0..40),
             tagged in proptest::collection::vec(any::<bool>(), 40),
-            least in proptest::option::of(1_usize..50),
             is_by_tag in any::<bool>(),
         ) {
-            let rule = match least.and_then(NonZeroUsize::new) {
-                Some(least) => QuorumRule::AtLeast(least),
-                None if is_by_tag => QuorumRule::Tagged { key: "role".into(), value: "db".into() },
-                None => QuorumRule::Majority,
+            let rule = if is_by_tag {
+                QuorumRule::Tagged { key: "role".into(), value: "db".into() }
+            } else {
+                QuorumRule::Majority
             };
             let counted: Vec<_> = (0..sides.len()).filter(|&node| !is_by_tag || tagged[node]).collect();
             let sides_with_quorum = (0..4).filter(|&side| {

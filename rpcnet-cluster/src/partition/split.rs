@@ -35,8 +35,6 @@ pub(crate) struct Split {
     /// Another side may have continued without this node: the side with the quorum had marked it as failed, or it was in the
     /// minority before the sides changed.
     pub(crate) was_excluded: bool,
-    /// The side with the quorum had marked this node as failed, and may have replaced its baseline since.
-    pub(crate) has_outdated_baseline: bool,
     /// This node has given up its seniority, so that the leader that was selected without it can continue.
     pub(crate) has_become_youngest: bool,
     pub(crate) next_contact: Instant,
@@ -55,7 +53,6 @@ impl Split {
             is_isolated: false,
             in_minority,
             was_excluded: false,
-            has_outdated_baseline: false,
             has_become_youngest: false,
             next_contact: now,
             is_reconciling: false,

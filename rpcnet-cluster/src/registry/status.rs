@@ -107,7 +107,7 @@ impl WorkerRegistry {
     /// Creates a registry of these nodes, which never changes.
     #[doc(hidden)]
     pub fn of_nodes(nodes: Vec<Node>, transport: Arc<dyn Transport>) -> Self {
-        Self::of_views(nodes, stream::empty(), transport)
+        Self::of_views(nodes, stream::empty(), transport, Balancer::default())
     }
 
     /// Creates a registry of these nodes, which each of the later `views` replaces. For the command `rpcnet`.
@@ -116,13 +116,14 @@ impl WorkerRegistry {
         nodes: Vec<Node>,
         views: impl Stream<Item = Vec<Node>> + Send + 'static,
         transport: Arc<dyn Transport>,
+        balancer: Balancer,
     ) -> Self {
         let joins = |nodes: Vec<Node>| stream::iter(nodes).map(ClusterEvent::NodeJoined);
         let changes = views
             .flat_map(move |nodes| stream::iter([ClusterEvent::Lagged { dropped: 0 }]).chain(joins(nodes)));
 
         let events = joins(nodes).chain(changes).chain(stream::pending());
-        Self::from_source(Views(events.boxed()), transport, Balancer::default())
+        Self::from_source(Views(events.boxed()), transport, balancer)
     }
 }
 

@@ -258,7 +258,7 @@ pub struct MethodEjection {
 /// The state of a server.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServerStatus {
-    /// The methods of the application, each with the identity patterns that may call it, or with `None` if it has no access rule.
+    /// The methods of the application, each with the identity patterns that may call it, or with `None` if it is open to all.
     pub methods: BTreeMap<String, Option<Vec<String>>>,
     /// The typed services by name.
     pub services: BTreeMap<String, ServiceVersion>,

@@ -16,8 +16,8 @@ use rpcnet::{
     },
     transport::memory::MemoryHost,
     workspace::{
-        Demand, DurableStore, EndedRequest, MemoryRecords, NextRun, OpenRequest, OpenSummary, RequestQuery,
-        RequestRow,
+        Demand, DurableStore, EndedRequest, MemoryRecords, NextRun, OpenRequest, OpenSummary, Ownership,
+        RequestQuery, RequestRow,
     },
 };
 use serde::Serialize;
@@ -29,13 +29,16 @@ use super::TestCluster;
 /// The host of all stores. The nodes are in `10.0.0.0/16`.
 const STORE_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 2));
 
+/// That of PostgreSQL.
+const WINDOW_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
+
 const LATENCY_DEFAULT: Duration = Duration::from_millis(2);
 
 /// The time after which an operation of a host that is cut off fails, as with Redis.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A shared store in virtual time, which a test can stop and slow down. It takes the place of Redis or PostgreSQL, with their lease of
-/// 3 s and their window of 5 min. Clones refer to the same store.
+/// 3 s, and keeps records for 24 h, as PostgreSQL does. Clones refer to the same store.
 ///
 /// ```
 /// use rpcnet_cluster::testkit::TestCluster;
@@ -56,6 +59,7 @@ pub struct TestStore {
     is_shared: bool,
     /// The process whose faults apply to the operations.
     host: Option<MemoryHost>,
+    stated_owner: Option<String>,
 }
 
 #[derive(Debug)]
@@ -63,18 +67,24 @@ struct Database {
     table: MemoryRecords,
     latency: Duration,
     is_stopped: bool,
+    owner: Option<String>,
 }
 
 impl TestStore {
     /// Creates a further store beside [`TestCluster::store`], for example for another service. Clients tell stores apart by their names.
     pub fn new(name: &str) -> Self {
-        let database = Database {
-            table: MemoryRecords::new(MemoryRecords::LEASE),
-            latency: LATENCY_DEFAULT,
-            is_stopped: false,
-        };
+        let mut table = MemoryRecords::new(MemoryRecords::LEASE);
+        table.window = WINDOW_DEFAULT;
+
+        let database = Database { table, latency: LATENCY_DEFAULT, is_stopped: false, owner: None };
         let secret = Uuid::new_v5(&Uuid::nil(), name.as_bytes());
-        Self { database: Arc::new(Mutex::new(database)), secret, is_shared: true, host: None }
+        Self {
+            database: Arc::new(Mutex::new(database)),
+            secret,
+            is_shared: true,
+            host: None,
+            stated_owner: None,
+        }
     }
 
     /// Creates a store that belongs to one worker, as a file does. Not part of the API.
@@ -92,6 +102,12 @@ impl TestStore {
         Self { host: Some(cluster.network.host(cluster.host_of(label))), ..self.clone() }
     }
 
+    /// Returns the same store for a cluster that means to use the records of `cluster`, as `owner=NAME` in the URL of a store does.
+    #[must_use]
+    pub fn with_owner(&self, cluster: &str) -> Self {
+        Self { stated_owner: Some(cluster.to_owned()), ..self.clone() }
+    }
+
     /// Makes all operations fail until [`start`](Self::start). The records stay.
     pub fn stop(&self) {
         self.database.lock().is_stopped = true;
@@ -107,7 +123,7 @@ impl TestStore {
         self.database.lock().latency = latency;
     }
 
-    /// Sets the time for which all records are kept after their requests have ended. Default: 5 min.
+    /// Sets the time for which all records are kept after their requests have ended. Default: 24 h.
     pub fn set_window(&self, window: Duration) {
         self.database.lock().table.window = window;
     }
@@ -217,6 +233,10 @@ impl RecordStore for TestStore {
         self.is_shared.then_some(MemoryRecords::LEASE / 3)
     }
 
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        if self.is_shared { Some(self) } else { None }
+    }
+
     fn check_health(&self) -> StoreFuture<'_, ()> {
         self.run(|_| Ok(()))
     }
@@ -227,6 +247,21 @@ impl RecordStore for TestStore {
 
     fn may_have_former_records(&self) -> bool {
         false
+    }
+}
+
+/// The faults of a test do not apply here, so that it can start a worker during an outage of the store.
+impl Ownership for TestStore {
+    fn stated_owner(&self) -> Option<&str> {
+        self.stated_owner.as_deref()
+    }
+
+    fn owner(&self) -> StoreFuture<'_, Option<String>> {
+        Box::pin(async { Ok(self.database.lock().owner.clone()) })
+    }
+
+    fn claim_owner<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, String> {
+        Box::pin(async { Ok(self.database.lock().owner.get_or_insert_with(|| cluster.to_owned()).clone()) })
     }
 }
 

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rpcnet::{
     CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, Streaming,
-    metrics::{CallTimer, OTHER_METHOD},
-    workspace::HttpCaller,
+    metrics::CallTimer, workspace::HttpCaller,
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;
@@ -20,22 +19,18 @@ use crate::access::Caller;
 /// worker, so a shorter one would eject healthy workers. The gateway enforces a shorter timeout by cancelling the call.
 const FORWARDED_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Forwards a call, and measures it under the name `label`. `caller_timeout` is the timeout in the headers.
+/// Forwards and measures a call. `caller_timeout` is the timeout in the headers.
 pub(super) async fn invoke(
     client: &ResilientClient,
     caller: &Caller,
     mut request: Request,
-    label: &str,
     caller_timeout: Option<Duration>,
 ) -> Result<Response, Status> {
     let metadata = forwarded_metadata(&request.options, caller, client)?;
     request.options = request.options.metadata(metadata).origin(caller.origin());
-    if label == OTHER_METHOD {
-        request.options = request.options.unverified_name();
-    }
 
     // The timer needs the deadline of a stream.
-    let mut measured = Request::untyped(label, Bytes::new(), CallOptions::new());
+    let mut measured = Request::untyped(&request.name, Bytes::new(), CallOptions::new());
     if request.streaming {
         measured.streaming = true;
         measured.options = request.options.clone().or(&client.default_options());
@@ -45,11 +40,6 @@ pub(super) async fn invoke(
     let mut result = forward(client, Request { measure: false, ..request }, caller_timeout).await;
     timer.finish_and_watch(&mut result);
     result
-}
-
-/// Returns whether the calls of `client` carry a certificate or a token.
-pub(super) fn has_credentials(client: &ResilientClient) -> bool {
-    has_token(client) || client.registry().presents_credentials()
 }
 
 pub(super) fn has_token(client: &ResilientClient) -> bool {

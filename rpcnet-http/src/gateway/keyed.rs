@@ -36,12 +36,8 @@ pub(super) async fn invoke(
     let client = client.with(CallOptions::new().metadata(Metadata::new()));
     caller.has_token = false;
 
-    let mut routed = request.clone_without_items();
-    if let Some(server) = process.server.get() {
-        server.add_type_arguments(&mut routed);
-    }
-
-    match forward::invoke(&client, &caller, routed, &request.name, caller_timeout).await {
+    let routed = request.clone_without_items();
+    match forward::invoke(&client, &caller, routed, caller_timeout).await {
         // The key can have moved away from this worker, for example because it drains.
         Err(status) if status.reason() == Reason::DedupWindowExceeded && keys::is_retry(&request) => {
             invoke_here(process, caller, request).await.or(Err(status))
@@ -79,14 +75,13 @@ async fn invoke_here(process: &Process, caller: Caller, mut request: Request) ->
     local::invoke(process, caller, request).await
 }
 
-/// Forwards a call with a key. Without a schema, only the worker can tell whether the method is keyed. If it is not, the worker
+/// Forwards a call with a key. During a deployment, the worker can have a version of the method that is not keyed. It then
 /// rejects each attempt, and the call is sent once more without its key.
 pub(super) async fn forward(
     process: &Process,
     client: &ResilientClient,
     caller: &Caller,
     mut request: Request,
-    label: &str,
     caller_timeout: Option<Duration>,
 ) -> Result<Response, Status> {
     let started_at = Instant::now();
@@ -102,7 +97,7 @@ pub(super) async fn forward(
     let mut keyed = request.clone_without_items();
     add_caller(&mut keyed, caller, route)?;
 
-    let rejection = match forward::invoke(client, caller, keyed, label, caller_timeout).await {
+    let rejection = match forward::invoke(client, caller, keyed, caller_timeout).await {
         Err(status) if status.reason() == Reason::RequestIdReused && Sentence::NotKeyed.is_in(&status) => {
             status
         }
@@ -120,7 +115,7 @@ pub(super) async fn forward(
     if let Some(timeout) = remaining {
         request.options = request.options.timeout(timeout);
     }
-    forward::invoke(client, caller, request, label, remaining).await
+    forward::invoke(client, caller, request, remaining).await
 }
 
 fn add_caller(request: &mut Request, caller: &Caller, route: KeyRoute) -> Result<(), Status> {

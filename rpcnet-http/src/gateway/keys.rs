@@ -12,7 +12,7 @@ use super::headers::{self, invalid_request};
 /// The namespace of request ids that are derived from idempotency keys. Changing it would make stored records unreachable.
 const KEY_NAMESPACE: Uuid = Uuid::from_u128(0x6b1f_0c52_9a47_4d3e_8e25_c7d1_53b0_a964);
 
-pub(super) fn key(headers: &HeaderMap) -> Option<&str> {
+fn key(headers: &HeaderMap) -> Option<&str> {
     headers::text(headers, "idempotency-key")
 }
 

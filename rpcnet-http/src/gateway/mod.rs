@@ -21,25 +21,18 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use rpcnet::{
-    CallKind, CallOptions, Executed, Idempotency, Identity, MethodId, Reason, Request, ResponseKind, Status,
-    metrics::OTHER_METHOD,
+    CallKind, CallOptions, Executed, Reason, Request, ResponseKind, Status,
     schema::{MethodSchema, Schema},
 };
-use rpcnet_cluster::status::{CLIENT_METHOD, MEMBERS_METHOD, STATUS_METHOD};
 
 use self::body::Bodies;
 use crate::{
-    access::{Caller, Insight},
-    connection::ShutdownSignal,
-    encoding::Encoding,
-    failure::Failure,
-    limits::HttpLimits,
-    process::Process,
-    source::Source,
+    access::Caller, connection::ShutdownSignal, encoding::Encoding, failure::Failure, limits::HttpLimits,
+    process::Process, source::Source,
 };
 
-/// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
-const NAME_BYTES_MAX: usize = 256;
+/// The only typed method of RpcNet, which a program can serve or forward. It returns the addresses of all nodes.
+const FEED_METHOD: &str = "RegistryFeed/follow";
 
 #[derive(Debug)]
 pub(crate) struct Gateway {
@@ -79,14 +72,10 @@ impl Gateway {
         body: Body,
         shutdown: &ShutdownSignal,
     ) -> Result<Response, Failure> {
-        if !caller.may_call {
-            let identity = caller.identity.as_ref().map_or("none", Identity::as_str);
-            let message = format!(
-                "this client may not call methods: its identity ({identity}) is not in `HttpServerBuilder::allow_calls`"
-            );
-            return Err(Status::new(Reason::PermissionDenied, Executed::No, message).into());
+        caller.check_calls()?;
+        if name == FEED_METHOD {
+            caller.check_monitoring()?;
         }
-        check_own_method(&caller, name)?;
         if !headers::is_json(headers) {
             return Err(Failure::unsupported_content_type());
         }
@@ -96,10 +85,7 @@ impl Gateway {
         let options = keys::mark_retry(options, headers, caller.arrived_at)?;
 
         // A rejected caller gets no memory. `invoke` checks again, because the server can start while the body arrives.
-        if caller.is_unverified {
-            self.check_access(&caller, name)?;
-        }
-        self.check_rules(&caller, name).await?;
+        self.check_access(&caller, name).await?;
 
         let (payload, _permit) = self.bodies.read_arguments(caller.origin(), headers, body).await?;
         let mark = options.get_resume_mark().cloned();
@@ -127,31 +113,32 @@ impl Gateway {
         }
     }
 
-    /// Returns an error if an anonymous caller may not use the credentials that the call needs.
-    fn check_access(&self, caller: &Caller, name: &str) -> Result<(), Status> {
+    /// Returns an error if the caller lacks credentials for the call, or if an access rule of this process forbids it.
+    async fn check_access(&self, caller: &Caller, name: &str) -> Result<(), Status> {
         let process = &self.process;
-        if find_method(&process.server_schema(), name).is_some() {
-            let requires_credentials = process.server_requires_credentials.get() == Some(&true);
-            return if requires_credentials { caller.check_secured_call() } else { Ok(()) };
+        if find_method(&process.server_schema(), name).is_none() {
+            return self.check_forwarding_rules(caller, name);
         }
 
-        let lends_credentials = process.forwarded.is_none()
-            && process.client.lock().as_ref().is_some_and(forward::has_credentials);
-        if lends_credentials && self.may_forward(name) { caller.check_secured_forwarding() } else { Ok(()) }
-    }
-
-    /// Returns an error if an access rule of this process's server forbids the call.
-    async fn check_rules(&self, caller: &Caller, name: &str) -> Result<(), Status> {
-        let process = &self.process;
-        let is_forbidden =
-            process.server.get().is_some_and(|server| server.forbids(name, caller.identity.as_ref()));
-        if !is_forbidden || find_method(&process.server_schema(), name).is_none() {
+        if process.server_requires_credentials.get() == Some(&true) {
+            caller.check_secured_call()?;
+        }
+        if !process.server.get().is_some_and(|server| server.forbids(name, caller.identity.as_ref())) {
             return Ok(());
         }
 
         // The server rejects the call itself, so that its log and its metrics have it.
         let request = Request::untyped(name, Vec::new(), CallOptions::new());
         Box::pin(local::invoke(process, caller.clone(), request)).await.map(drop)
+    }
+
+    /// Returns an error if the method is forwarded, and an access rule of the app forbids the call.
+    fn check_forwarding_rules(&self, caller: &Caller, name: &str) -> Result<(), Status> {
+        let Some(rules) = self.process.forwarding_rules.get() else { return Ok(()) };
+        let Some((service, method, _)) = find_entry(&self.process.forwarded, name) else { return Ok(()) };
+
+        // `name` can be an alias, which the rules do not match.
+        rules.check_forwarded(&format!("{service}/{method}"), caller.identity.as_ref())
     }
 
     async fn invoke(
@@ -168,7 +155,7 @@ impl Gateway {
             if process.server_requires_credentials.get() == Some(&true) {
                 caller.check_secured_call()?;
             }
-            apply_method(&mut request, Some(method), headers)?;
+            apply_method(&mut request, method)?;
             keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
 
             // Boxed, so that other calls do not pay for the size of these futures.
@@ -181,108 +168,65 @@ impl Gateway {
             };
         }
 
-        let Some(client) = process.client.lock().clone().filter(|_| self.may_forward(name)) else {
+        let client = process.client.lock().clone();
+        let Some((method, client)) = find_method(&process.forwarded, name).zip(client) else {
             // The program can still add the service, and HTTP clients do not retry a 404.
             process
                 .check_serving()
                 .map_err(|message| Status::new(Reason::Draining, Executed::No, message))?;
 
-            let message = format!("unknown method {name}; /api/openapi.json lists the methods");
+            let message = format!(
+                "unknown method {name}; /api/openapi.json lists the methods. A method of another node needs `forwarded_services`"
+            );
             return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
         };
-        if process.forwarded.is_none() && forward::has_credentials(&client) {
-            caller.check_secured_forwarding()?;
-        }
         process.check_started().map_err(|message| Status::new(Reason::Draining, Executed::No, message))?;
+        self.check_forwarding_rules(&caller, name)?;
         if process.access.forwards_identities {
             request.options = request.options.on_behalf_of(caller.forwarded_identity()?);
         }
 
-        let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
-        apply_method(&mut request, method, headers)?;
+        apply_method(&mut request, method)?;
         keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
 
-        // Each name that a client invents would otherwise add a histogram.
-        let label = if method.is_some() { name } else { OTHER_METHOD };
         if request.request_id.is_some() {
-            return Box::pin(keyed::forward(process, &client, &caller, request, label, caller_timeout)).await;
+            return Box::pin(keyed::forward(process, &client, &caller, request, caller_timeout)).await;
         }
-        Box::pin(forward::invoke(&client, &caller, request, label, caller_timeout)).await
+        Box::pin(forward::invoke(&client, &caller, request, caller_timeout)).await
     }
-
-    fn may_forward(&self, name: &str) -> bool {
-        if let Some(forwarded) = &self.process.forwarded {
-            return find_method(forwarded, name).is_some();
-        }
-        // A name that hashes to the id of a local method would reach that method as a call of this node, and bypass its access
-        // rules.
-        name.len() <= NAME_BYTES_MAX
-            && !name.contains(char::is_control)
-            && !has_method_id(&self.process.server_schema(), MethodId::from_name(name))
-    }
-}
-
-/// Returns an error if the call reads a report of a node that the client may not read. Another name can have the id of its method.
-fn check_own_method(caller: &Caller, name: &str) -> Result<(), Status> {
-    const REPORTS: [MethodId; 3] = [
-        MethodId::from_name(MEMBERS_METHOD),
-        MethodId::from_name(STATUS_METHOD),
-        MethodId::from_name("RegistryFeed/follow"),
-    ];
-    let id = MethodId::from_name(name);
-
-    if id == const { MethodId::from_name(CLIENT_METHOD) } {
-        caller.check_insight(Insight::Full)
-    } else if REPORTS.contains(&id) {
-        caller.check_insight(Insight::WithoutErrorTexts)
-    } else {
-        Ok(())
-    }
-}
-
-fn has_method_id(schema: &Schema, id: MethodId) -> bool {
-    schema.services.iter().any(|(service, schema)| {
-        let mut names = schema.methods.iter().flat_map(|(name, method)| method.aliases.iter().chain([name]));
-        names.any(|name| MethodId::from_name(&format!("{service}/{name}")) == id)
-    })
 }
 
 fn find_method<'s>(schema: &'s Schema, name: &str) -> Option<&'s MethodSchema> {
-    let (service, method) = name.split_once('/')?;
-    let methods = &schema.services.get(service)?.methods;
-    methods
-        .get(method)
-        .or_else(|| methods.values().find(|found| found.aliases.iter().any(|alias| alias == method)))
+    find_entry(schema, name).map(|(.., method)| method)
 }
 
-/// Adds the properties of the method. Without a schema, the headers select the kind of call.
-fn apply_method(
-    request: &mut Request,
-    method: Option<&MethodSchema>,
-    headers: &HeaderMap,
-) -> Result<(), Status> {
-    let name = &request.name;
-    match method {
-        Some(method) if method.request_item.is_some() => {
-            return Err(headers::unsupported(format!(
-                "{name} takes a stream, which HTTP clients cannot send; use an RpcNet client"
-            )));
-        }
-        Some(method) => {
-            (request.streaming, request.idempotency) =
-                (method.kind == CallKind::ServerStreaming, method.idempotency);
-            request.options = std::mem::take(&mut request.options).routed(method, &request.payload)?;
-            if let Some(millis) = method.timeout_ms {
-                request.options =
-                    request.options.clone().or(&CallOptions::new().timeout(Duration::from_millis(millis)));
-            }
-        }
-        None => {
-            request.streaming =
-                headers::text(headers, "accept").is_some_and(|accept| accept.contains("text/event-stream"));
-            request.idempotency =
-                if keys::key(headers).is_some() { Idempotency::Keyed } else { Idempotency::AtMostOnce };
-        }
+/// Returns the method with this name or alias, after the names of its service and of itself.
+fn find_entry<'s>(schema: &'s Schema, name: &str) -> Option<(&'s str, &'s str, &'s MethodSchema)> {
+    let (service, name) = name.split_once('/')?;
+    let (service, schema) = schema.services.get_key_value(service)?;
+
+    let by_alias =
+        || schema.methods.iter().find(|(_, method)| method.aliases.iter().any(|alias| alias == name));
+    let (name, method) = schema.methods.get_key_value(name).or_else(by_alias)?;
+    Some((service, name, method))
+}
+
+/// Adds the properties of the method.
+fn apply_method(request: &mut Request, method: &MethodSchema) -> Result<(), Status> {
+    if method.request_item.is_some() {
+        return Err(headers::unsupported(format!(
+            "{} takes a stream, which HTTP clients cannot send; use an RpcNet client",
+            request.name
+        )));
+    }
+
+    request.streaming = method.kind == CallKind::ServerStreaming;
+    request.idempotency = method.idempotency;
+    request.options = std::mem::take(&mut request.options).routed(method, &request.payload)?;
+
+    if let Some(millis) = method.timeout_ms {
+        request.options =
+            request.options.clone().or(&CallOptions::new().timeout(Duration::from_millis(millis)));
     }
     Ok(())
 }

@@ -83,8 +83,8 @@ async fn a_gateway_forwards_the_calls_of_a_client_with_a_token() -> Result<(), B
 
     // ANCHOR: gateway
     let http = HttpServer::builder()
-        .bearer_tokens([("shop", shop_token), ("prometheus", prometheus_token)])?
-        .allow_calls(["shop"])?
+        .bearer_tokens([("shop", shop_token)])?
+        .monitoring_token(prometheus_token)?
         .forwarded_services(Schema::of::<ComputeClient>())
         .bind(http_address)
         .await?;

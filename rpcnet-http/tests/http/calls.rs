@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use rpcnet::{Server, schema::Schema};
+use rpcnet::Server;
 use rpcnet_http::HttpServer;
 use serde_json::json;
 
 use crate::{
     clients::JSON,
-    test_server::{ShopClient, TestServer, call, get, request, with_tokens},
+    test_server::{TestServer, call, get, request, with_tokens},
 };
 
 const ANN: &str = "Authorization: Bearer a";
@@ -88,17 +88,12 @@ async fn a_repeated_key_gets_the_response_of_the_same_caller_only() {
 #[tokio::test]
 async fn a_stream_ends_with_an_event_for_its_outcome() {
     let server = TestServer::start().await;
-    let described =
-        server.start_gateway(HttpServer::builder().forwarded_services(Schema::of::<ShopClient>())).await;
-    let undescribed = server.start_gateway(HttpServer::builder()).await;
-    for (http, headers) in
-        [(&server.http, &[][..]), (&described, &[]), (&undescribed, &["Accept: text/event-stream"])]
-    {
+    for http in [&server.http, &server.start_gateway(HttpServer::builder()).await] {
         assert_eq!(
-            call(http, "orders", headers, "[false]").await.body,
+            call(http, "orders", &[], "[false]").await.body,
             "data: 1\n\ndata: 2\n\nevent: end\ndata: {}\n\n"
         );
-        call(http, "orders", headers, "[true]")
+        call(http, "orders", &[], "[true]")
             .await
             .assert(200, "x-accel-buffering: no")
             .assert(200, "event: error\ndata: {\"code\":\"cancelled\"");
@@ -117,8 +112,9 @@ async fn passes_identity_metadata_trace_and_timeout_to_the_method() {
 
 #[tokio::test]
 async fn checks_tokens_allowed_callers_and_the_rules_of_the_server() {
-    let server = Server::builder().allow("Shop/pay", ["bob"]);
-    let http = &TestServer::start_with(with_tokens().allow_calls(["ann"]).unwrap(), server).await.http;
+    let server = Server::builder().allow("Shop/*", ["*"]).allow("Shop/pay", ["bob"]);
+    let settings = with_tokens().allow_calls(["ann"]).unwrap().allow_monitoring(["bob"]).unwrap();
+    let http = &TestServer::start_with(settings, server).await.http;
     for (path, status) in
         [("/livez", 200), ("/readyz", 200), ("/metrics", 401), ("/events", 401), ("/api/openapi.json", 401)]
     {

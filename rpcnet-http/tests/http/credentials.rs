@@ -1,14 +1,14 @@
 //! Anonymous HTTP calls to servers and clusters whose RPC clients must authenticate.
 
 use rpcnet::{
-    CallOptions, Metadata, Server,
+    Server,
     schema::Schema,
     transport::{
         quic::Quic,
         tls::{Tls, TlsBuilder, development::CertificateAuthority},
     },
 };
-use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
+use rpcnet_cluster::ClusterMembership;
 use rpcnet_http::{HttpExt, HttpServer, HttpServerBuilder};
 
 use crate::test_server::{ANY_PORT, ShopClient, TestServer, call, get, with_tokens};
@@ -24,14 +24,15 @@ fn mutual_tls(authority: &CertificateAuthority, name: &str) -> TlsBuilder {
     Tls::builder().certificate(issued.chain, issued.key).roots(authority.roots())
 }
 
-/// Starts a worker that only [`GATEWAY`] may ask for prices, and a node with a certificate for `name`.
-async fn start_secured_gateway(http: HttpServerBuilder, name: &str) -> HttpServer {
+/// Starts a worker that only [`GATEWAY`] may call, and a node with that certificate.
+async fn start_secured_gateway(http: HttpServerBuilder) -> HttpServer {
     let authority = CertificateAuthority::new().unwrap();
     let server = Server::builder().transport(mutual_tls(&authority, LOOPBACK).build().unwrap());
-    let worker = TestServer::start_with(HttpServer::builder(), server.allow("Shop/price", [GATEWAY])).await;
+    let worker = TestServer::start_with(HttpServer::builder(), server.allow("Shop/*", [GATEWAY])).await;
 
     let http = http.bind(ANY_PORT).await.unwrap();
-    let node = ClusterMembership::builder().transport(mutual_tls(&authority, name).build().unwrap());
+    let node = ClusterMembership::builder().cluster_name("rpcnet");
+    let node = node.transport(mutual_tls(&authority, GATEWAY).build().unwrap());
     node.seeds([worker.node.local_addr()]).http(&http).join().await.unwrap().joined().await;
     http
 }
@@ -83,42 +84,12 @@ async fn a_server_with_tls_runs_the_calls_that_its_settings_allow() {
 }
 
 #[tokio::test]
-async fn a_node_does_not_forward_anonymous_calls_with_its_certificate() {
-    for name in [GATEWAY, LOOPBACK] {
-        assert_rejects_calls(
-            &start_secured_gateway(HttpServer::builder(), name).await,
-            "`forwarded_services`",
-        )
-        .await;
-    }
-}
+async fn a_node_with_a_certificate_forwards_only_the_services_that_it_lists() {
+    for settings in [with_tokens, HttpServer::builder, || HttpServer::builder().allow_anonymous()] {
+        let http = start_secured_gateway(settings()).await;
+        call(&http, "price", &[ANN], "[3]").await.assert(404, "`forwarded_services`");
 
-#[tokio::test]
-async fn a_port_does_not_forward_anonymous_calls_with_the_credentials_of_its_client() {
-    let server = TestServer::start().await;
-    let token = CallOptions::new().metadata(Metadata::new().with("authorization", "Bearer node").unwrap());
-    let with_token =
-        ResilientClient::new(WorkerRegistry::new(&server.node, LoadBalancing::default())).with(token);
-
-    let tls = mutual_tls(&CertificateAuthority::new().unwrap(), LOOPBACK).build().unwrap();
-    let node = ClusterMembership::builder().transport(Quic::new(tls)).join().await.unwrap();
-    let with_certificate = ResilientClient::new(WorkerRegistry::new(&node, LoadBalancing::default()));
-
-    for client in [with_token, with_certificate] {
-        let http = HttpServer::bind(ANY_PORT).await.unwrap();
-        http.set_client(&client);
-        assert_rejects_calls(&http, "`forwarded_services`").await;
-    }
-}
-
-#[tokio::test]
-async fn a_node_with_a_certificate_forwards_the_calls_that_its_settings_allow() {
-    for http in [
-        with_tokens(),
-        HttpServer::builder().allow_anonymous(),
-        HttpServer::builder().forwarded_services(Schema::of::<ShopClient>()),
-    ] {
-        let http = start_secured_gateway(http, GATEWAY).await;
+        let http = start_secured_gateway(settings().forwarded_services(Schema::of::<ShopClient>())).await;
         assert_eq!(call(&http, "price", &[ANN], "[3]").await.body, "9");
     }
 }

@@ -65,22 +65,12 @@ async fn a_short_timeout_is_not_a_failure_of_the_worker() {
 }
 
 #[tokio::test]
-async fn forwards_only_the_described_services() {
-    let http = &TestServer::start()
-        .await
-        .start_gateway(HttpServer::builder().forwarded_services(Schema::default()))
-        .await;
-    call(http, "price", &[], "[3]").await.assert(404, "unknown method");
-}
-
-#[tokio::test]
-async fn only_described_methods_get_their_own_histograms() {
+async fn only_listed_methods_get_their_own_histograms() {
     let server = TestServer::start().await;
-    let http =
-        &server.start_gateway(HttpServer::builder().forwarded_services(Schema::of::<ShopClient>())).await;
-    for (http, method) in [(&server.http, "invented"), (http, "price")] {
-        call(http, method, &["Rpcnet-Timeout-Ms: 0"], "").await.assert(504, "rpcnet-executed: no");
-    }
+    let http = &server.start_gateway(HttpServer::builder()).await;
+    call(http, "invented", &["Rpcnet-Timeout-Ms: 0"], "").await.assert(404, "rpcnet-executed: no");
+    call(http, "price", &["Rpcnet-Timeout-Ms: 0"], "").await.assert(504, "rpcnet-executed: no");
+
     let metrics = get(http, "/metrics").await;
     metrics.assert(200, r#"{rpc_method="Shop/price",rpc_status_code="DEADLINE_EXCEEDED"} 1"#);
     assert!(!metrics.body.contains("invented"));
@@ -97,7 +87,8 @@ async fn invalid_arguments_do_not_use_up_the_retry_budget_of_the_program() {
     // A budget of 10 retries.
     let client = ResilientClient::new(registry)
         .resilience(Resilience::default().retry_ratio(0.0).retries_per_second_min(1));
-    let http = &HttpServer::bind(ANY_PORT).await.unwrap();
+    let http =
+        &HttpServer::builder().forwarded_services(Schema::of::<ShopClient>()).bind(ANY_PORT).await.unwrap();
     http.set_client(&client);
     for _ in 0..10 {
         call(http, "price", &[], "{").await.assert(400, "invalid_argument");

@@ -37,7 +37,7 @@ async fn connect(address: SocketAddr) -> Client {
 
 #[tokio::test]
 async fn serves_all_paths_under_any_prefix() {
-    let http = with_tokens().body_bytes_max(100).build().await.unwrap();
+    let http = with_tokens().allow_monitoring(["ann"]).unwrap().body_bytes_max(100).build().await.unwrap();
     files::serve(&http).await;
 
     for (pattern, prefix) in [("/rpc", "/rpc"), ("/api", "/api"), ("/tenants/{tenant}/rpc", "/tenants/7/rpc")]
@@ -156,7 +156,7 @@ async fn the_example_of_the_book_serves_a_listed_origin() -> Result<(), Box<dyn 
 
     let mut client = connect(serve(app, false).await).await;
     let response =
-        client.send(request("GET /rpc/metrics", &[TOKEN, "Origin: https://shop.example"], "")).await;
+        client.send(request("GET /rpc/api/openapi.json", &[TOKEN, "Origin: https://shop.example"], "")).await;
     response.assert(200, "access-control-allow-origin: https://shop.example");
     Ok(())
 }

@@ -124,32 +124,30 @@ async fn the_metrics_and_the_page_name_an_ejected_worker_with_its_method_and_err
     let update = first_update(http, &[]).await;
     assert!(update.contains(r#""lastError":"thumbnail: disk full""#), "{update}");
 
-    // The error of a method can contain the data of another client.
-    let for_clients = &with_tokens().bind(ANY_PORT).await.unwrap();
-    for_clients.set_client(&client);
-    let update = first_update(for_clients, &["Authorization: Bearer a"]).await;
-    assert!(update.contains("thumbnail: APP_ERROR") && !update.contains("disk full"), "{update}");
-    let ann = ["Authorization: Bearer a", "Content-Type: application/json"];
-    request(for_clients, "POST /api/rpcnet/client", &ann, b"").await.assert(403, "allow_monitoring");
-
     let for_operators = &with_tokens().allow_monitoring(["ann"]).unwrap().bind(ANY_PORT).await.unwrap();
     for_operators.set_client(&client);
     assert!(first_update(for_operators, &["Authorization: Bearer a"]).await.contains("disk full"));
 }
 
 #[tokio::test]
-async fn a_token_can_be_limited_to_calls() {
-    let settings = with_tokens().allow_monitoring(["ann"]).unwrap();
+async fn only_the_monitoring_token_and_listed_clients_monitor() {
+    let settings = with_tokens().monitoring_token("m").unwrap().allow_anonymous();
+    let settings = settings.allow_monitoring(["ann"]).unwrap();
     let TestServer { http, .. } = &TestServer::start_with(settings, Server::builder()).await;
-    let bob = ["Authorization: Bearer b", "Content-Type: application/json"];
+    let json = "Content-Type: application/json";
 
-    let reports = ["POST /api/rpcnet/client", "POST /api/rpcnet/members", "POST /api/RegistryFeed/follow"];
-    for line in ["GET /", "GET /events", "GET /metrics"].into_iter().chain(reports) {
-        request(http, line, &bob, b"").await.assert(403, "allow_monitoring");
+    for headers in [&["Authorization: Bearer b", json][..], &[json]] {
+        for line in ["GET /", "GET /events", "GET /metrics", "POST /api/RegistryFeed/follow"] {
+            request(http, line, headers, b"").await.assert(403, "allow_monitoring");
+        }
+        request(http, "POST /api/Shop/price", headers, b"[2]").await.assert(200, "6");
+        request(http, "GET /api/openapi.json", headers, b"").await.assert(200, "Shop");
     }
-    request(http, "POST /api/Shop/price", &bob, b"[2]").await.assert(200, "6");
-    request(http, "GET /api/openapi.json", &bob, b"").await.assert(200, "Shop");
-    request(http, "GET /metrics", &["Authorization: Bearer a"], b"").await.assert(200, "rpc_ready");
+
+    for (token, call_status) in [("Authorization: Bearer a", 200), ("Authorization: Bearer m", 403)] {
+        request(http, "GET /metrics", &[token], b"").await.assert(200, "rpc_ready");
+        request(http, "POST /api/Shop/price", &[token, json], b"[2]").await.assert(call_status, "");
+    }
 }
 
 async fn first_update(http: &HttpServer, headers: &[&str]) -> String {

@@ -34,6 +34,7 @@ impl TestPort {
 
         let tls = server_tls(&authority).underlying_transport(network.host([10, 0, 0, 1]));
         let http = HttpServer::builder().tls(tls.allow_development_anywhere().build().unwrap());
+        let http = http.monitoring_token("m").unwrap();
         let http =
             http.allow_anonymous().connections_max(connections_max).bind("10.0.0.1:443").await.unwrap();
         files::serve(&http).await;
@@ -63,7 +64,7 @@ impl TestPort {
     /// Returns the whole seconds that a request on a new connection takes.
     async fn measure(&self, line: &str) -> u64 {
         let start = Instant::now();
-        self.connect().await.send(request(line, &[], "")).await.assert(200, "");
+        self.connect().await.send(request(line, &["Authorization: Bearer m"], "")).await.assert(200, "");
         start.elapsed().as_secs()
     }
 }

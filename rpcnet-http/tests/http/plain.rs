@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use rpcnet::{HttpStatus, prelude::*};
+use rpcnet::{HttpStatus, prelude::*, schema::Schema};
 use rpcnet_http::HttpServer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::RawValue};
@@ -203,7 +203,8 @@ impl TestPorts {
         let worker =
             TestServer::start_with(HttpServer::builder(), server.service(ValuesServer::new(ValuesService)))
                 .await;
-        Self { gateway: worker.start_gateway(HttpServer::builder()).await, worker }
+        let gateway = HttpServer::builder().forwarded_services(Schema::of::<ValuesClient>());
+        Self { gateway: worker.start_gateway(gateway).await, worker }
     }
 
     /// Sends a request to both ports, and checks that the statuses and the results are equal.

@@ -22,7 +22,8 @@ async fn rejections(http: &HttpServer) -> Vec<(u16, u64)> {
 
 #[tokio::test]
 async fn each_rejection_is_counted_by_its_status() {
-    let settings = with_tokens().allow_calls(["ann"]).unwrap().body_bytes_max(100);
+    let settings =
+        with_tokens().allow_calls(["ann"]).unwrap().allow_monitoring(["ann"]).unwrap().body_bytes_max(100);
     let server = Server::builder().concurrent_calls_max(1).queued_calls_max(0);
     let TestServer { http, barrier, .. } = &TestServer::start_with(settings, server).await;
 

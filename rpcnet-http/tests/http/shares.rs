@@ -488,7 +488,7 @@ async fn a_body_without_a_length_returns_the_reserve_that_it_has_not_needed() {
 
 #[tokio::test]
 async fn a_tenant_has_one_share_of_the_records() {
-    let mut limits = CacheLimits::default();
+    let mut limits = CacheLimits::with_window(Duration::from_secs(300));
     (limits.entries_max, limits.caller_percent) = (4, 50);
 
     let http = with_tenants().build().await.unwrap();

@@ -7,7 +7,7 @@ use axum::{
     body::{Body, BodyDataStream},
 };
 use futures_util::StreamExt;
-use rpcnet::{StreamSender, prelude::*};
+use rpcnet::{StreamSender, prelude::*, schema::Schema};
 use rpcnet_http::HttpServer;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -106,6 +106,7 @@ async fn mounted_paths_deliver_single_items() {
 #[tokio::test]
 async fn a_gateway_forwards_single_items() {
     let (server, mut senders) = start_server().await;
-    let gateway = server.start_gateway(HttpServer::builder()).await;
+    let gateway =
+        server.start_gateway(HttpServer::builder().forwarded_services(Schema::of::<LogsClient>())).await;
     assert_delivers_single_items(gateway.local_addr().socket_addr().unwrap(), "", &mut senders).await;
 }

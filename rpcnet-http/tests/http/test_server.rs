@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use rpcnet::{Reason, ServerBuilder, ServerHandle, Status, prelude::*};
+use rpcnet::{Reason, ServerBuilder, ServerHandle, Status, prelude::*, schema::Schema};
 use rpcnet_cluster::ClusterMembership;
 use rpcnet_http::{HttpExt, HttpServer, HttpServerBuilder};
 use serde::{Deserialize, Serialize};
@@ -107,6 +107,11 @@ pub(crate) struct TestServer {
     pub(crate) barrier: Arc<Barrier>,
 }
 
+/// States where the records are, as a server with tokens or TLS must.
+pub(crate) fn with_records(server: ServerBuilder) -> ServerBuilder {
+    server.cache_limits(rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(300)))
+}
+
 impl TestServer {
     pub(crate) async fn start() -> Self {
         Self::start_with(HttpServer::builder(), Server::builder()).await
@@ -116,7 +121,7 @@ impl TestServer {
         let (http, barrier) = (http.bind(ANY_PORT).await.unwrap(), Arc::new(Barrier::new(2)));
         let service =
             ShopServer::new(ShopService { receipts: AtomicU64::new(1), barrier: Arc::clone(&barrier) });
-        let server = server.service(service).http(&http).bind(ANY_PORT).await.unwrap();
+        let server = with_records(server).service(service).http(&http).bind(ANY_PORT).await.unwrap();
         let node = ClusterMembership::builder().label("worker").advertise(server.local_addr());
         let (node, handle) = (node.http(&http).join().await.unwrap(), server.handle());
         tokio::spawn(server.serve());
@@ -135,9 +140,9 @@ impl TestServer {
         node
     }
 
-    /// Starts a node without a server in the same cluster.
+    /// Starts a node without a server in the same cluster, which forwards `Shop`.
     pub(crate) async fn start_gateway(&self, http: HttpServerBuilder) -> HttpServer {
-        let http = http.bind(ANY_PORT).await.unwrap();
+        let http = http.forwarded_services(Schema::of::<ShopClient>()).bind(ANY_PORT).await.unwrap();
         ClusterMembership::builder()
             .seeds([self.node.local_addr()])
             .http(&http)

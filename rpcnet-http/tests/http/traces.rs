@@ -1,6 +1,6 @@
 //! The headers of W3C Trace Context. `examples/tracing` tests the spans.
 
-use rpcnet::{AnyChannel, Metadata, TraceContext, layer::TraceLayer, prelude::*};
+use rpcnet::{AnyChannel, Metadata, TraceContext, layer::TraceLayer, prelude::*, schema::Schema};
 use rpcnet_cluster::{ResilientClient, WorkerRegistry};
 use rpcnet_http::{HttpExt, HttpServer};
 use serde_json::{Value, json};
@@ -50,7 +50,8 @@ async fn serve(next: Option<AnyChannel>, http: &HttpServer) -> String {
 /// Returns the ports of a gateway and of three tiers. They call each other through each kind of client.
 async fn start_tiers() -> [HttpServer; 4] {
     let bind = async || HttpServer::bind(ANY_PORT).await.unwrap();
-    let ports = [bind().await, bind().await, bind().await, bind().await];
+    let gateway = HttpServer::builder().forwarded_services(Schema::of::<TierClient>());
+    let ports = [gateway.bind(ANY_PORT).await.unwrap(), bind().await, bind().await, bind().await];
     let cluster = |address: String| ResilientClient::new(WorkerRegistry::static_list([address]).build());
 
     let third = Channel::builder(&*serve(None, &ports[3]).await).connect_lazy();

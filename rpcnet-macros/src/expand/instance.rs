@@ -46,15 +46,12 @@ impl Expansion<'_> {
         let (private, client, params) = (&self.private, &self.client, self.generic_arguments());
         let name = match &self.service.options.instance_name {
             Some(name) => quote_spanned!(name.span()=> const { #private::checked_service_name(#name) }),
+            // The macro has reported the missing name.
             None => quote!(__RPCNET_SERVICE.name),
         };
 
         let layouts = self.layouts_function();
-        let types = self.generics.type_params().map(|param| &param.ident);
-        let constants = self.generics.const_params().map(|param| &param.ident);
-        quote! {
-            get::<#client<#(#params),*>>(#name, #layouts, &[#(#private::type_name::<#types>()),*], &[#(&#constants),*])
-        }
+        quote!(get::<#client<#(#params),*>>(#name, #layouts))
     }
 
     /// The function that returns the layouts of all methods.

@@ -4,7 +4,7 @@ pub(crate) trait Store<
     const N: usize = 4,
 >: Audit + ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static
 where
-    K: Ord,
+    K: Ord + StoreName<V, N>,
     Self: Sized,
 {
     fn get(
@@ -24,7 +24,7 @@ pub(crate) struct StoreClient<
     C = ::rpcnet::private::Channel,
 >
 where
-    K: Ord,
+    K: Ord + StoreName<V, N>,
 {
     stub: ::rpcnet::private::Stub<C>,
     types: ::rpcnet::private::PhantomData<fn() -> (K, V)>,
@@ -32,7 +32,7 @@ where
 /// A service that runs an implementation of [`Store`]. Add it to a server with `ServerBuilder::service`.
 pub(crate) struct StoreServer<S, K, V = String, const N: usize = 4>
 where
-    K: Ord,
+    K: Ord + StoreName<V, N>,
 {
     service: ::rpcnet::private::Arc<S>,
     types: ::rpcnet::private::PhantomData<fn() -> (K, V)>,
@@ -40,12 +40,12 @@ where
 const _: () = {
     static __RPCNET_METHOD_get: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "fetch",
-            "kv.v2/fetch",
+            "Store/fetch",
         )
         .arguments(&[("key", "K")])
         .response("Result<Option<V>, [u8; N]>");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
-        "kv.v2",
+        "Store",
         &[&__RPCNET_METHOD_get],
         "",
     );
@@ -53,7 +53,7 @@ const _: () = {
         &'static ::rpcnet::private::MethodLayout,
     >
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -64,7 +64,7 @@ const _: () = {
     }
     fn __rpcnet_instance<K, V, const N: usize>() -> &'static ::rpcnet::private::Instance
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -78,13 +78,12 @@ const _: () = {
             .get::<
                 StoreClient<K, V, N>,
             >(
-                __RPCNET_SERVICE.name,
+                const {
+                    ::rpcnet::private::checked_service_name(
+                        <K as StoreName<V, N>>::SERVICE,
+                    )
+                },
                 __rpcnet_layouts::<K, V, N>,
-                &[
-                    ::rpcnet::private::type_name::<K>(),
-                    ::rpcnet::private::type_name::<V>(),
-                ],
-                &[&N],
             )
     }
     fn __rpcnet_method_get<K, V, const N: usize>() -> ::rpcnet::private::Method<
@@ -93,7 +92,7 @@ const _: () = {
         [u8; N],
     >
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -110,7 +109,7 @@ const _: () = {
     }
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::Channel>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -131,7 +130,7 @@ const _: () = {
     }
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::InProcessChannel>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -148,7 +147,7 @@ const _: () = {
     }
     impl<K, V, const N: usize, C: ::rpcnet::private::CallInvoker> StoreClient<K, V, N, C>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -197,7 +196,7 @@ const _: () = {
         C: ::rpcnet::private::CallInvoker,
     > ::rpcnet::private::HasSchema for StoreClient<K, V, N, C>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -214,7 +213,7 @@ const _: () = {
     impl<K, V, const N: usize, C: ::rpcnet::private::Clone> ::rpcnet::private::Clone
     for StoreClient<K, V, N, C>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
     {
         fn clone(&self) -> Self {
             Self {
@@ -226,7 +225,7 @@ const _: () = {
     impl<K, V, const N: usize, C: ::rpcnet::private::Debug> ::rpcnet::private::Debug
     for StoreClient<K, V, N, C>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
     {
         fn fmt(
             &self,
@@ -237,7 +236,7 @@ const _: () = {
     }
     impl<S: Store<K, V, N>, K, V, const N: usize> StoreServer<S, K, V, N>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
     {
         /// Creates a service from an implementation of the trait.
         #[must_use]
@@ -256,7 +255,7 @@ const _: () = {
     impl<S: Store<K, V, N>, K, V, const N: usize> ::rpcnet::private::Service
     for StoreServer<S, K, V, N>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
         K: 'static,
         V: 'static,
         K: ::rpcnet::private::WireValue,
@@ -285,7 +284,7 @@ const _: () = {
     }
     impl<S, K, V, const N: usize> ::rpcnet::private::Clone for StoreServer<S, K, V, N>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
     {
         fn clone(&self) -> Self {
             Self {
@@ -296,7 +295,7 @@ const _: () = {
     }
     impl<S, K, V, const N: usize> ::rpcnet::private::Debug for StoreServer<S, K, V, N>
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
     {
         fn fmt(
             &self,
@@ -314,7 +313,7 @@ const _: () = {
     > ::rpcnet::private::Used<StoreClient<K, V, N>, StoreServer<S, K, V, N>>
     for __RpcnetPrivate
     where
-        K: Ord,
+        K: Ord + StoreName<V, N>,
     {}
     let _: __RpcnetPrivate = __RpcnetPrivate;
 };

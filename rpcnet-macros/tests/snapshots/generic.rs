@@ -1,7 +1,7 @@
-#[rpc_trait(name = "kv.v2")]
+#[rpc_trait(name = <K as StoreName<V, N>>::SERVICE)]
 pub(crate) trait Store<K, V = String, const N: usize = 4>: Audit
 where
-    K: Ord,
+    K: Ord + StoreName<V, N>,
     Self: Sized,
 {
     #[rpc(rename = "fetch")]

@@ -7,6 +7,7 @@
 
 mod password_file;
 mod target;
+mod tls;
 mod url;
 
 use std::{
@@ -25,7 +26,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::target::{Target, check_writable};
+pub(crate) use self::{
+    target::{Target, check_writable},
+    tls::TlsDefault,
+};
 use crate::{
     error::{DatabaseError, within},
     sql::random_bigint,

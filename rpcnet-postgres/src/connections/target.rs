@@ -12,6 +12,7 @@ use sqlx::{
     postgres::{PgConnectOptions, PgPoolOptions},
 };
 
+use super::tls::{self, TlsDefault};
 use crate::error::{DatabaseError, READ_ONLY, within};
 
 /// The source of the options of new connections.
@@ -33,8 +34,8 @@ pub(crate) struct Hosts {
 
 impl Target {
     /// Reads the parameters that remain in a URL.
-    pub(crate) fn from_url(url: StoreUrl<'_>) -> Result<Self, DatabaseError> {
-        let options = super::url::parse(url)?;
+    pub(crate) fn from_url(url: StoreUrl<'_>, tls: TlsDefault) -> Result<Self, DatabaseError> {
+        let options = super::url::parse(url, tls)?;
         Ok(Self::Hosts(Hosts { options, last_primary: AtomicUsize::new(0), pool: None }))
     }
 
@@ -72,7 +73,7 @@ impl Target {
     /// Opens a connection. Each host has the whole `timeout`.
     pub(crate) async fn connect(&self, timeout: Duration) -> Result<PgConnection, DatabaseError> {
         match self {
-            Self::Pool(pool) => within(timeout, open(&pool.connect_options())).await,
+            Self::Pool(pool) => within(timeout, open(&tls::with_root_file(&pool.connect_options()))).await,
             Self::Hosts(hosts) => hosts.connect(timeout).await,
         }
     }

@@ -1,9 +1,12 @@
 //! Reads the URL of a database without logging its values.
 
 use rpcnet::workspace::StoreUrl;
-use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::postgres::PgConnectOptions;
 
-use super::password_file;
+use super::{
+    password_file,
+    tls::{self, Stated, TlsDefault},
+};
 use crate::error::{DatabaseError, ESCAPE_ADVICE};
 
 /// The parameters that sqlx reads.
@@ -30,7 +33,10 @@ const PARAMETERS: [&str; 19] = [
 ];
 
 /// Returns the connection settings for each host of a URL.
-pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, DatabaseError> {
+pub(super) fn parse(
+    mut url: StoreUrl<'_>,
+    default: TlsDefault,
+) -> Result<Vec<PgConnectOptions>, DatabaseError> {
     // sqlx accepts any scheme.
     let (scheme, rest) = url.base().split_once("://").ok_or(DatabaseError::Settings)?;
     if scheme != "postgres" && scheme != "postgresql" {
@@ -40,8 +46,6 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |index| index + 1));
     let listed_hosts = take_host_list(&mut url)?;
-    let uses_system_roots = url.get("sslrootcert").is_some_and(|file| file == "system");
-    let has_mode = url.get("sslmode").or_else(|| url.get("ssl-mode")).is_some();
     // The store always connects to the primary.
     url.take("target_session_attrs");
 
@@ -50,30 +54,14 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
         || std::env::var("PGPASSWORD").is_ok();
 
     let parse_host = |host: &str| {
-        let options =
-            parse_with_driver(&format!("{scheme}://{login}{}{path}", host.trim()), &url, has_password)?;
-
-        // sqlx always trusts the certificates of the system. As in libpq, naming them turns the verification on.
-        Ok(match (uses_system_roots, has_mode) {
-            (false, _) => options,
-            (true, true) => options.ssl_root_cert_from_pem(Vec::new()),
-            (true, false) => options.ssl_root_cert_from_pem(Vec::new()).ssl_mode(PgSslMode::VerifyFull),
-        })
+        parse_with_driver(&format!("{scheme}://{login}{}{path}", host.trim()), &url, has_password)
     };
     let hosts = listed_hosts.as_deref().unwrap_or(hosts);
     let options: Vec<_> = hosts.split(',').map(parse_host).collect::<Result<_, DatabaseError>>()?;
-
-    // libpq refuses such a URL, but release 0.2.5 connects with it.
-    let is_verified = |host: &PgConnectOptions| matches!(host.get_ssl_mode(), PgSslMode::VerifyFull);
-    if uses_system_roots && !options.iter().all(is_verified) {
-        tracing::warn!(
-            "the store's URL has `sslrootcert=system` and a weak `sslmode`, so another server can pose as the database; \
-             remove `sslmode`, or set it to `verify-full`"
-        );
-    }
-
     url.reject_unknown_parameters(&PARAMETERS).map_err(DatabaseError::Url)?;
-    Ok(options)
+
+    let stated = Stated::read(&url)?;
+    options.into_iter().map(|options| tls::select_mode(options, stated, default)).collect()
 }
 
 fn is_read_by_driver(name: &str) -> bool {
@@ -143,7 +131,13 @@ fn take_host_list(url: &mut StoreUrl<'_>) -> Result<Option<String>, DatabaseErro
 
 #[cfg(test)]
 mod tests {
+    use sqlx::postgres::PgSslMode;
+
     use super::*;
+
+    fn parse(url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, DatabaseError> {
+        super::parse(url, TlsDefault::Prefer)
+    }
 
     #[test]
     fn rejects_the_url_of_another_database() {
@@ -170,6 +164,7 @@ mod tests {
             let value = match name {
                 "hostaddr" => "127.0.0.1",
                 "sslmode" | "ssl-mode" => "require",
+                "sslrootcert" | "ssl-root-cert" | "ssl-ca" => "system",
                 _ => "1",
             };
             let url = format!("postgres://shop:a@db/orders?{}={value}", name.replace("NAME", "search_path"));

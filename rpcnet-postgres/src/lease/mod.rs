@@ -10,7 +10,7 @@ use sqlx::{Connection, PgPool, Row, postgres::PgRow};
 
 pub use self::fence::{FenceError, fence};
 use crate::{
-    connections::{Connections, Target},
+    connections::{Connections, Target, TlsDefault},
     error::DatabaseError,
     schema::{DEFAULT_SCHEMA, Schema, schema_name},
     sql,
@@ -56,7 +56,7 @@ pub struct PostgresLeases {
 
 impl PostgresLeases {
     /// Connects to the database at `url`, and creates the table `rpcnet.leases` and its functions if they are missing. The URL
-    /// can have several hosts, of which the primary is used.
+    /// can have several hosts, of which the primary is used. TLS works as for [`PostgresStore::connect`](crate::PostgresStore::connect).
     ///
     /// With `?namespace=shop`, the table is in the schema `rpcnet_shop`, so that other applications in the database can use the same
     /// names for their leases. **Nodes in different namespaces do not exclude each other**.
@@ -69,12 +69,13 @@ impl PostgresLeases {
         let mut url = StoreUrl::new(url);
         let namespace = url.take("namespace");
         // The URL can be that of the store, whose settings have no effect here.
+        url.take("owner");
         crate::PostgresSettings::default()
             .apply_url(&mut url)
             .map_err(DatabaseError::Url)
             .map_err(io_error)?;
 
-        let target = Target::from_url(url).map_err(io_error)?;
+        let target = Target::from_url(url, TlsDefault::of_process()).map_err(io_error)?;
         Self::connect_with(target, namespace.as_deref()).await
     }
 

@@ -1,8 +1,9 @@
 //! Checks at the start whether the settings of PostgreSQL can lose records.
 
+use rpcnet::workspace::MissingSetting;
 use sqlx::Row;
 
-use super::database::Database;
+use super::{PostgresSettings, database::Database};
 use crate::error::DatabaseError;
 
 const DELAYS_WRITES: &str =
@@ -14,16 +15,18 @@ const HAS_ASYNCHRONOUS_STANDBY: &str = "\
         SELECT FROM pg_stat_replication r WHERE application_name NOT IN ('pg_basebackup', 'pg_receivewal') \
         AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = r.pid AND slot_type = 'logical'))";
 
-/// Logs a warning if a crash can lose records. With `is_lossless`, returns an error if a crash or a failover can.
-pub(super) async fn check_configuration(database: &Database, is_lossless: bool) -> Result<(), DatabaseError> {
+const LINE: &str = "a database that loses no write, or may_lose_writes=true in the URL of the store";
+
+/// If a crash can lose records, returns the line that accepts this. With `lossless`, returns an error if a crash or a failover can.
+pub(super) async fn check_configuration(
+    database: &Database,
+    settings: &PostgresSettings,
+) -> Result<Option<MissingSetting>, DatabaseError> {
     let delays_writes: bool = database.run(DELAYS_WRITES).await?.try_get(0)?;
-    if !is_lossless {
-        if delays_writes {
-            tracing::warn!(
-                "PostgreSQL can lose records of keyed calls in a crash: turn on `fsync` and `synchronous_commit`"
-            );
-        }
-        return Ok(());
+    if !settings.lossless {
+        let reason = "A repeat runs again after a crash of PostgreSQL has lost its record: turn on `fsync` and `synchronous_commit`.";
+        let is_missing = delays_writes && !settings.may_lose_writes;
+        return Ok(is_missing.then(|| MissingSetting::new(LINE, reason)));
     }
 
     if delays_writes {
@@ -37,6 +40,6 @@ pub(super) async fn check_configuration(database: &Database, is_lossless: bool) 
         )),
         // A hosted service can lack these views, or deny them.
         Err(error) if error.code().is_none() => Err(error),
-        _ => Ok(()),
+        _ => Ok(None),
     }
 }

@@ -1,4 +1,4 @@
-//! The facts about its database that a store remembers: the timeline, and the cluster and the window of its last server.
+//! The facts about its database that a store remembers: the timeline, and the window of its last server.
 //!
 //! They are rows of the table `versions`. A new table would need rights that the users of existing stores lack, and a new version of
 //! the schema would lock out the workers of release 0.2.5.
@@ -11,7 +11,7 @@ use std::{
 use sqlx::Row;
 
 use super::database::Database;
-use crate::{error::DatabaseError, sql::text};
+use crate::error::DatabaseError;
 
 /// Each promotion of a standby, and each recovery to a point in time, starts a new timeline.
 const TIMELINE: &str = "CASE WHEN pg_is_in_recovery() THEN 0 \
@@ -109,26 +109,17 @@ async fn record_first_timeline(database: &Database) -> Result<(), DatabaseError>
     database.run(&statements).await.map(drop)
 }
 
-/// Records a value of the server that starts, such as the name of its cluster. Returns the previous one if it differs.
-pub(super) async fn replace_fact(
-    database: &Database,
-    fact: &'static str,
-    value: &str,
-) -> Result<Option<String>, DatabaseError> {
-    let schema = &database.schema;
-    let part = text(&format!("{fact} {value}"));
-
-    let statements = format!(
-        "{COMMIT_LOCALLY}; INSERT INTO {schema}.versions VALUES ({part}, 0) ON CONFLICT DO NOTHING; \
-         WITH others AS (DELETE FROM {schema}.versions WHERE part LIKE '{fact} %' AND part <> {part} RETURNING part) \
-         SELECT max(substr(part, length('{fact} ') + 1)) FROM others"
-    );
-    Ok(database.run(&statements).await?.try_get(0)?)
-}
-
 /// Records the window of the server that starts, and returns the previous one if it differs. Returns `None` also after an error, as for a
 /// user that must not write `versions`.
 pub(super) async fn replace_window(database: &Database, window: Duration) -> Option<Duration> {
-    let previous = replace_fact(database, "window", &window.as_millis().to_string()).await.ok()??;
+    let schema = &database.schema;
+    let part = format!("'window {}'", window.as_millis());
+
+    let statements = format!(
+        "{COMMIT_LOCALLY}; INSERT INTO {schema}.versions VALUES ({part}, 0) ON CONFLICT DO NOTHING; \
+         WITH others AS (DELETE FROM {schema}.versions WHERE part LIKE 'window %' AND part <> {part} RETURNING part) \
+         SELECT max(split_part(part, ' ', 2)) FROM others"
+    );
+    let previous: String = database.run(&statements).await.ok()?.try_get(0).ok()?;
     previous.parse().ok().map(Duration::from_millis)
 }

@@ -12,7 +12,7 @@
 //! | `requests`, `requests_v1.sql` | the open requests of durable methods |
 //! | `fast_path`, `fast_path.sql` | their usual writes, as functions |
 //! | `operations`, `cancel_v1.sql` | the statements of operators |
-//! | `settings`, `database`, `durability` | the start of a store |
+//! | `settings`, `database`, `durability`, `ownership` | the start of a store |
 
 mod claims;
 mod commit;
@@ -25,6 +25,7 @@ mod journal;
 mod losses;
 mod lost_claims;
 mod operations;
+mod ownership;
 mod records;
 mod renewals;
 mod requests;
@@ -44,8 +45,8 @@ use rpcnet::{
     },
     transport::BoxFuture,
     workspace::{
-        Demand, DurableStore, EndedRequest, LastingFault, NextRun, OpenRequest, OpenSummary, RequestQuery,
-        RequestRow, StoreUrl,
+        Demand, DurableStore, EndedRequest, LastingFault, MissingSetting, NextRun, OpenRequest, OpenSummary,
+        Ownership, RequestQuery, RequestRow, StoreUrl,
     },
 };
 use serde::Serialize;
@@ -54,7 +55,7 @@ use sqlx::{PgPool, Postgres, Transaction};
 use self::records::{Records, SCHEMA};
 pub use self::{commit::CommitError, settings::PostgresSettings};
 use crate::{
-    connections::{Connections, Target},
+    connections::{Connections, Target, TlsDefault},
     schema::{DEFAULT_SCHEMA, schema_name},
 };
 
@@ -118,39 +119,44 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 pub struct PostgresStore {
     records: Arc<Records>,
     pool: PgPool,
+    stated_owner: Option<Arc<str>>,
 }
 
 impl PostgresStore {
     /// Connects to `postgres://user:password@host:5432/database`, and creates or upgrades the [schema](Self::schema) if necessary.
     /// Reconnects automatically.
     ///
-    /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA. Each new connection
-    /// reads the file. If the URL has several hosts, as in `@one:5432,two:5432/`, the store uses the primary. Further parameters
-    /// override the [settings](PostgresSettings), as in `?namespace=shop&window=24h`. An unknown parameter is an error.
+    /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA. In a process with
+    /// `RPCNET_SECURITY`, that mode is the default for a remote host. Each new connection reads the file.
+    ///
+    /// If the URL has several hosts, as in `@one:5432,two:5432/`, the store uses the primary. Further parameters override the
+    /// [settings](PostgresSettings), as in `?namespace=shop&window=48h`. An unknown parameter is an error.
     ///
     /// # Errors
     ///
     /// Returns [`StoreError::Open`] if the URL or a setting is invalid, if the connection or the login fails, if the schema cannot be
     /// created or has a newer version, or if the server or the user can only read.
-    pub async fn connect(url: &str, mut settings: PostgresSettings) -> Result<Self, StoreError> {
-        let mut url = StoreUrl::new(url);
-        let namespace = url.take("namespace");
-        settings.apply_url(&mut url).map_err(open_error)?;
+    pub async fn connect(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
+        Self::open_url(url, settings, TlsDefault::of_process()).await
+    }
 
-        let target = Target::from_url(url).map_err(open_error)?;
-        Self::open(target, namespace.as_deref().or(settings.namespace), settings).await
+    /// Like [`connect`](Self::connect) in a process with `RPCNET_SECURITY`. For an `App`, which can get its certificates in other ways.
+    #[doc(hidden)]
+    pub async fn connect_secured(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
+        Self::open_url(url, settings, TlsDefault::VerifyRemoteHosts).await
     }
 
     /// Connects to the database of `pool`, like [`connect`](Self::connect).
     ///
     /// The store opens its own connections with the current options of the pool, so handlers that use up the pool cannot delay the
-    /// renewal of their leases. The callbacks of the pool do not run on these connections.
+    /// renewal of their leases. The callbacks of the pool do not run on these connections. `RPCNET_SECURITY` does not change
+    /// their `sslmode`, so set it in the pool.
     ///
     /// # Errors
     ///
     /// The same as for [`connect`](Self::connect).
     pub async fn with_pool(pool: &PgPool, settings: PostgresSettings) -> Result<Self, StoreError> {
-        Self::open(Target::Pool(pool.clone()), settings.namespace, settings).await
+        Self::open(Target::Pool(pool.clone()), settings.namespace, settings.owner, settings).await
     }
 
     /// Returns a pool for your own queries in the database of the store, such as the transaction for [`commit`](Self::commit).
@@ -249,12 +255,28 @@ impl PostgresStore {
         Ok(())
     }
 
+    async fn open_url(
+        url: &str,
+        mut settings: PostgresSettings,
+        tls: TlsDefault,
+    ) -> Result<Self, StoreError> {
+        let mut url = StoreUrl::new(url);
+        let namespace = url.take("namespace");
+        let owner = url.take_owner().map_err(open_error)?;
+        settings.apply_url(&mut url).map_err(open_error)?;
+
+        let target = Target::from_url(url, tls).map_err(open_error)?;
+        let namespace = namespace.as_deref().or(settings.namespace);
+        Self::open(target, namespace, owner.as_deref().or(settings.owner), settings).await
+    }
+
     /// Boxed, so that the future of the caller stays small, and its crate does not compile this one again.
-    fn open(
+    fn open<'a>(
         mut target: Target,
-        namespace: Option<&str>,
+        namespace: Option<&'a str>,
+        owner: Option<&'a str>,
         settings: PostgresSettings,
-    ) -> BoxFuture<'_, Result<Self, StoreError>> {
+    ) -> BoxFuture<'a, Result<Self, StoreError>> {
         Box::pin(async move {
             settings.validate().map_err(open_error)?;
             let schema = schema_name(namespace).map_err(open_error)?;
@@ -265,7 +287,7 @@ impl PostgresStore {
                 Arc::downgrade(&records),
                 records.database.connections.clone(),
             ));
-            Ok(Self { records, pool })
+            Ok(Self { records, pool, stated_owner: owner.map(Arc::from) })
         })
     }
 }
@@ -337,8 +359,12 @@ impl RecordStore for PostgresStore {
         Box::pin(self.records.committed_outcome(record, fence))
     }
 
-    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
-        Box::pin(async { Ok(history::replace_fact(&self.records.database, "cluster", name).await?) })
+    fn missing_settings(&self) -> Vec<MissingSetting> {
+        Vec::from_iter(self.records.unaccepted_losses.clone())
+    }
+
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        Some(self)
     }
 
     /// Returns a third of the lease, so that a renewal can fail before the lease expires.
@@ -356,6 +382,25 @@ impl RecordStore for PostgresStore {
 
     fn may_have_former_records(&self) -> bool {
         false
+    }
+}
+
+impl Ownership for PostgresStore {
+    fn stated_owner(&self) -> Option<&str> {
+        self.stated_owner.as_deref()
+    }
+
+    fn owner(&self) -> StoreFuture<'_, Option<String>> {
+        Box::pin(async { Ok(ownership::read(&self.records.database, "owner").await?) })
+    }
+
+    fn last_cluster(&self) -> StoreFuture<'_, Option<String>> {
+        Box::pin(async { Ok(ownership::read(&self.records.database, "cluster").await?) })
+    }
+
+    fn claim_owner<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, String> {
+        let is_stated = self.stated_owner() == Some(cluster);
+        Box::pin(async move { Ok(ownership::claim(&self.records.database, cluster, is_stated).await?) })
     }
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse},
-    workspace::warn_about_other_window,
+    workspace::{MissingSetting, warn_about_other_window},
 };
 use sqlx::{AssertSqlSafe, Connection, Executor, Row, postgres::PgRow};
 
@@ -41,6 +41,8 @@ pub(super) struct Records {
     pub(super) renewals: Renewals,
     pub(super) requests: Requests,
     pub(super) fast_path: FastPath,
+    /// The line that accepts that this PostgreSQL loses writes, if the settings lack it.
+    pub(super) unaccepted_losses: Option<MissingSetting>,
     claims: Arc<Claims>,
     timeline: Option<Timeline>,
     lost_claims: LostClaims,
@@ -64,7 +66,7 @@ impl Records {
 
         let connections = Connections::new(target, settings.connections as usize, timeout);
         let database = Database { connections, schema, timeout };
-        durability::check_configuration(&database, settings.lossless).await?;
+        let unaccepted_losses = durability::check_configuration(&database, &settings).await?;
 
         let secret = u128::from_be_bytes(row.try_get(0)?);
         let mut records = Self {
@@ -74,6 +76,7 @@ impl Records {
             renewals: Renewals::start(database.clone(), settings.lease),
             requests: Requests::new(database.clone(), settings.lease),
             fast_path: FastPath::new(database.clone()),
+            unaccepted_losses,
             timeline: None,
             database,
             lost_claims: LostClaims::default(),

@@ -9,7 +9,7 @@ use rpcnet::workspace::StoreUrl;
 ///
 /// ```
 /// let mut settings = rpcnet_postgres::PostgresSettings::default();
-/// settings.window = std::time::Duration::from_secs(24 * 60 * 60); // callers retry for up to a day
+/// settings.window = std::time::Duration::from_secs(7 * 24 * 60 * 60); // callers retry for up to a week
 /// ```
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
@@ -17,7 +17,10 @@ pub struct PostgresSettings {
     /// Separates the records from those of other applications in the database. With `shop`, the tables are in the schema `rpcnet_shop`.
     /// It has 1 to 48 of the characters a-z, 0-9 and _. By default, the tables are in the schema `rpcnet`.
     pub namespace: Option<&'static str>,
-    /// The time for which a record is kept after its request has ended. The default is 1 h, and the maximum is 100 years.
+    /// The cluster that owns the records, if this server means to use them under another name. By default, a deployed server starts
+    /// only if its own cluster is the first one that has opened the namespace, and one in development only if that has no owner.
+    pub owner: Option<&'static str>,
+    /// The time for which a record is kept after its request has ended. The default is 24 h, and the maximum is 100 years.
     pub window: Duration,
     /// The maximum size of a recorded response. A larger one is sent to the caller, but a repeat gets `AlreadyCompleted`. The default
     /// is 1 MiB.
@@ -45,25 +48,30 @@ pub struct PostgresSettings {
     /// [`mark_restored`](crate::PostgresStore::mark_restored) before a server uses the store.** A request can otherwise run twice. The
     /// connection fails if PostgreSQL shows settings that can lose writes.
     pub lossless: bool,
+    /// Lets a deployed server start although `fsync` or `synchronous_commit` is off. **After a crash of PostgreSQL, a repeat then runs
+    /// again if its record was lost.** It contradicts [`lossless`](Self::lossless). The default is `false`.
+    pub may_lose_writes: bool,
 }
 
 impl Default for PostgresSettings {
     fn default() -> Self {
         Self {
             namespace: None,
-            window: Duration::from_secs(60 * 60),
+            owner: None,
+            window: Duration::from_secs(24 * 60 * 60),
             response_bytes_max: 1 << 20,
             lease: Duration::from_secs(3),
             timeout: Duration::from_secs(2),
             connections: 8,
             flush_claims: true,
             lossless: false,
+            may_lose_writes: false,
         }
     }
 }
 
 impl PostgresSettings {
-    /// Takes the settings that the URL has, except for the namespace.
+    /// Takes the settings that the URL has, except for the namespace and the owner.
     pub(crate) fn apply_url(&mut self, url: &mut StoreUrl<'_>) -> Result<(), String> {
         url.set_duration("window", &mut self.window)?;
         url.set_number("response_bytes_max", &mut self.response_bytes_max)?;
@@ -71,11 +79,16 @@ impl PostgresSettings {
         url.set_duration("timeout", &mut self.timeout)?;
         url.set_number("connections", &mut self.connections)?;
         url.set_flag("flush_claims", &mut self.flush_claims)?;
-        url.set_flag("lossless", &mut self.lossless)
+        url.set_flag("lossless", &mut self.lossless)?;
+        url.set_flag("may_lose_writes", &mut self.may_lose_writes)
     }
 
     /// Returns an error if a value cannot work, or would overflow a type of PostgreSQL.
     pub(super) fn validate(&self) -> Result<(), String> {
+        if self.lossless && self.may_lose_writes {
+            return Err("`lossless=true` contradicts `may_lose_writes=true`: remove one".to_owned());
+        }
+
         let hour = Duration::from_secs(60 * 60);
         let ranges = [
             ("window", self.window, Duration::from_millis(1), hour * 24 * 36_525),

@@ -1,6 +1,6 @@
 //! Opening the store: URLs, settings, rights, TLS and PgBouncer.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rpcnet::store::RecordStore;
@@ -53,16 +53,6 @@ async fn invalid_urls_and_settings_are_rejected_without_repeating_the_url() {
     }
 }
 
-/// Returns the log of an attempt to connect with these parameters to a folder without a server.
-async fn log_of_parameters(parameters: &str) -> TestLog {
-    let folder = tempfile::tempdir().unwrap();
-    let url = format!("postgres://bank@localhost/bank?host={}&{parameters}", folder.path().display());
-
-    let log = TestLog::start();
-    connect_error(&url, patient_settings()).await;
-    log
-}
-
 #[tokio::test]
 async fn an_unknown_parameter_is_an_error_with_the_known_names() {
     let (folder, log) = (tempfile::tempdir().unwrap(), TestLog::start());
@@ -74,14 +64,6 @@ async fn an_unknown_parameter_is_an_error_with_the_known_names() {
         assert!(!error.contains("hunter2"), "{error}");
     }
     assert_eq!(log.count(&["hunter2"]), 0);
-}
-
-#[tokio::test]
-async fn the_roots_of_the_system_with_a_weak_mode_get_a_warning() {
-    for (mode, warnings) in [("require", 1), ("verify-ca", 1), ("verify-full", 0)] {
-        let log = log_of_parameters(&format!("sslrootcert=system&sslmode={mode}")).await;
-        assert_eq!(log.count(&["WARN", "verify-full"]), warnings, "{mode}");
-    }
 }
 
 #[tokio::test]
@@ -159,11 +141,6 @@ async fn namespaces_separate_the_records_of_applications_and_of_their_users() {
     assert_eq!(TestServer::start_with(&postgres.url(), settings).await.repeat_payment(1).await.unwrap(), 2);
     assert_eq!(servers[0].repeat_payment(1).await.unwrap(), 1);
 
-    for (name, previous) in [("a'", None), ("a'", None), ("b", Some("a'"))] {
-        assert_eq!(servers[0].store.replace_cluster_name(name).await.unwrap().as_deref(), previous);
-    }
-    assert_eq!(servers[1].store.replace_cluster_name("c").await.unwrap(), None);
-
     let message = connect_error(&format!("{}&namespace=hunter2;", postgres.url()), settings).await;
     assert!(message.contains("`namespace` is invalid"), "{message}");
 }
@@ -173,13 +150,13 @@ async fn namespaces_separate_the_records_of_applications_and_of_their_users() {
 async fn the_url_carries_each_setting() {
     let postgres = start_postgres();
     let url = format!(
-        "{}&{PATIENT}&window=2h&response_bytes_max=7&connections=3&flush_claims=false",
+        "{}&{PATIENT}&window=2h&response_bytes_max=7&connections=3&flush_claims=false&may_lose_writes=true",
         postgres.url()
     );
 
     let mut expected = patient_settings();
     (expected.window, expected.response_bytes_max) = (Duration::from_secs(7_200), 7);
-    (expected.connections, expected.flush_claims) = (3, false);
+    (expected.connections, expected.flush_claims, expected.may_lose_writes) = (3, false, true);
 
     let store = PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap();
     assert!(format!("{store:?}").contains(&format!("{expected:?}")), "{store:?}");
@@ -235,7 +212,8 @@ async fn the_pool_of_the_store_leaves_a_former_primary() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
-    store.replace_cluster_name("a write that finds the new primary").await.unwrap();
+    // A write finds the new primary.
+    store.mark_restored().await.unwrap();
     insert(2).await.unwrap();
     assert_eq!(ledger(&standby), "1 2");
 }
@@ -366,7 +344,7 @@ async fn the_roots_of_the_system_verify_the_server() {
     // In another process, because only its environment can replace the roots of the system.
     let roots = tempfile::NamedTempFile::new().unwrap();
     fs::write(&roots, authority).unwrap();
-    let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+    let mut test = Command::new(std::env::current_exe().unwrap());
     test.args(["--ignored", "the_roots_of_the_system_verify_the_server"]).env("SSL_CERT_FILE", roots.path());
 
     let output = test.env(URL_VARIABLE, url).output().unwrap();
@@ -412,6 +390,92 @@ async fn tls_verifies_the_certificate_and_the_host_name() {
     ] {
         let message = connect_error(&url.replace(from, to), patient_settings()).await;
         assert!(message.contains(expected), "{to}: {message}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_root_file_is_used_as_psql_uses_it() {
+    let mut postgres = start_postgres();
+    let (port, authority) = renew_certificate(&mut postgres, "ours");
+
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("ours"), authority).unwrap();
+    fs::write(folder.path().join("theirs"), certificate_authority("theirs").pem()).unwrap();
+
+    // The certificate has only the name `localhost`.
+    for (mode, file, connects) in [
+        ("&sslmode=require", "ours", true),
+        ("&sslmode=require", "theirs", false),
+        ("&sslmode=prefer", "ours", true),
+        ("&sslmode=prefer", "theirs", false),
+        ("", "ours", true),
+        ("", "theirs", false),
+        ("&sslmode=verify-ca", "ours", true),
+        ("&sslmode=verify-ca", "theirs", false),
+        ("&sslmode=verify-full", "ours", false),
+    ] {
+        let roots = folder.path().join(file);
+        let url = format!(
+            "postgres://postgres:hunter2@127.0.0.1:{port}/postgres?sslrootcert={}{mode}",
+            roots.display()
+        );
+
+        let psql = Command::new("psql").args([&url, "--no-psqlrc", "--command", "SELECT"]).output().unwrap();
+        let store = PostgresStore::connect(&url, patient_settings()).await;
+        let leases = PostgresLeases::connect(&url).await;
+        assert_eq!([psql.status.success(), store.is_ok(), leases.is_ok()], [connects; 3], "{mode} {file}");
+
+        if mode == "&sslmode=require" {
+            let pool = sqlx::PgPool::connect_lazy(&url).unwrap();
+            assert_eq!(PostgresStore::with_pool(&pool, patient_settings()).await.is_ok(), connects, "{file}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_environment_sets_the_verification_of_the_store_and_the_leases() {
+    const URL_VARIABLE: &str = "URL_WITHOUT_A_MODE";
+    if let Ok(url) = std::env::var(URL_VARIABLE) {
+        let store = PostgresStore::connect(&url, patient_settings()).await;
+        let leases = PostgresLeases::connect(&url).await;
+        return println!("connected: {} {}", store.is_ok(), leases.is_ok());
+    }
+
+    let mut postgres = start_postgres();
+    let (port, authority) = renew_certificate(&mut postgres, "ours");
+    let [ours, theirs] = [authority, certificate_authority("theirs").pem()].map(|pem| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, pem).unwrap();
+        file
+    });
+    let [ours, theirs] = [&ours, &theirs].map(|file| ("PGSSLROOTCERT", file.path().to_str().unwrap()));
+    let (secured, require) = (("RPCNET_SECURITY", "security.toml"), ("PGSSLMODE", "require"));
+
+    // 0.0.0.0 leads to the same loopback port, but counts as a remote host.
+    let cases: [(_, &[_], _); _] = [
+        ("0.0.0.0", &[], true),
+        ("0.0.0.0", &[secured], false),
+        ("0.0.0.0", &[secured, require], true),
+        ("0.0.0.0", &[("PGSSLMODE", "verify_full")], false),
+        ("0.0.0.0", &[theirs], false),
+        ("0.0.0.0", &[ours], true),
+        ("localhost", &[secured, theirs], true),
+        ("localhost", &[require, theirs], false),
+        ("localhost", &[require, ours], true),
+    ];
+    for (host, variables, connects) in cases {
+        let mut test = Command::new(std::env::current_exe().unwrap());
+        test.args(["--ignored", "--nocapture", "the_environment_sets_the_verification"]);
+        test.env(URL_VARIABLE, format!("postgres://postgres:hunter2@{host}:{port}/postgres"));
+
+        let output =
+            String::from_utf8(test.envs(variables.iter().copied()).output().unwrap().stdout).unwrap();
+        assert!(
+            output.contains(&format!("connected: {connects} {connects}")),
+            "{host} {variables:?}: {output}"
+        );
     }
 }
 

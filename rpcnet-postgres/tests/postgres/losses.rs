@@ -153,6 +153,32 @@ async fn settings_that_can_lose_writes_contradict_the_declaration() {
     connect(&postgres, "&lossless=true").await.unwrap();
 }
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn settings_that_can_lose_writes_must_be_accepted() {
+    let postgres = start_durable_postgres();
+    let delayed = "&options[synchronous_commit]=off";
+
+    let cases: [(_, &[_]); _] = [
+        (String::new(), &[]),
+        (
+            delayed.to_owned(),
+            &["a database that loses no write, or may_lose_writes=true in the URL of the store"],
+        ),
+        (format!("{delayed}&may_lose_writes=true"), &[]),
+    ];
+    for (parameters, expected) in cases {
+        let url = format!("{}{parameters}", postgres.url());
+        let store = PostgresStore::connect(&url, patient_settings()).await.unwrap();
+
+        let lines = Vec::from_iter(store.missing_settings().into_iter().map(|setting| setting.line));
+        assert_eq!(lines, expected, "{parameters}");
+    }
+
+    let error = connect(&postgres, "&lossless=true&may_lose_writes=true").await.unwrap_err();
+    assert!(error.contains("contradicts"), "{error}");
+}
+
 const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 
 /// Returns the records to the copy in the table `backup`, as a failover to a standby that lags does.
@@ -245,7 +271,7 @@ async fn an_order_that_has_kept_all_its_entries_during_a_loss_continues() {
 #[ignore = "needs PostgreSQL"]
 async fn a_worker_with_another_window_in_the_same_namespace_warns() {
     let (log, postgres) = (TestLog::start(), start_postgres());
-    for parameters in ["", "&window=60min", "&window=1min&namespace=other"] {
+    for parameters in ["", "&window=24h", "&window=1min&namespace=other"] {
         connect(&postgres, parameters).await.unwrap();
     }
     assert_eq!(log.count(&["another `window`"]), 0);

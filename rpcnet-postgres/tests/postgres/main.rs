@@ -17,6 +17,7 @@ mod losses;
 mod maintenance;
 mod other_driver;
 mod outages;
+mod ownership;
 mod proxy;
 mod queues;
 mod records;

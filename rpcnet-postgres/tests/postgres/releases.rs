@@ -36,9 +36,10 @@ fn restore() -> TestPostgres {
 async fn start_server(url: &str) -> TestServer {
     let mut settings = PostgresSettings::default();
     (settings.lease, settings.timeout) = (HOUR, Duration::from_secs(120));
+    settings.may_lose_writes = true;
     let store = PostgresStore::connect(url, settings).await.unwrap();
 
-    let builder = || Server::builder().store(store.clone());
+    let builder = || Server::builder().cluster_name("orders").store(store.clone());
     let bearer = layer::AuthorizeLayer::bearer([("shop", TOKEN)]).unwrap();
     TestServer::start(builder(), builder().layer(bearer), Context::is_rerun).await
 }
@@ -70,9 +71,18 @@ async fn check_records_and_namespace(release: &str) {
 
     assert_replays(&postgres, "rpcnet_shop", &format!("{}&namespace=shop", postgres.url())).await;
 
-    // The timeline and the name of the cluster stay, and the server adds its window.
+    // The timeline and the name of the cluster stay, and the server adds its owner and its window.
+    let versions = versions.replace("\nrecords|", "\nowner orders|0\nrecords|");
     let window = PostgresSettings::default().window.as_millis();
     assert_eq!(read_versions(), format!("{versions}\nwindow {window}|0"));
+
+    let store = PostgresStore::connect(
+        &format!("{}&namespace=shop", postgres.url()),
+        crate::bank::patient_settings(),
+    )
+    .await;
+    let store = store.unwrap();
+    assert_eq!(rpcnet::workspace::Ownership::claim_owner(&store, "other").await.unwrap(), "orders");
 }
 
 async fn assert_replays(postgres: &TestPostgres, schema: &str, url: &str) {

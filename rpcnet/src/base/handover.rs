@@ -169,10 +169,6 @@ pub struct HandoverTerms {
 }
 
 impl HandoverTerms {
-    pub(crate) fn encoded_len(self) -> usize {
-        if self.node.is_some() { 32 } else { 16 }
-    }
-
     pub(crate) fn encode(self, out: &mut impl BufMut) {
         for duration in [self.uptime, self.window] {
             out.put_u64_le(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));

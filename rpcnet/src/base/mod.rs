@@ -9,6 +9,7 @@
 //! | `payload`, `write_batch`, `handover` | messages with attachments, the bytes of one write, and the messages of a handover |
 //! | `lasting`, `error_kinds`, `wording`, `log_limit` | the log lines of a lasting or repeated fault, the groups of errors that share them, and those of the process |
 //! | `reserve`, `open_files` | the shares of callers in a limit, and of ports in the open files |
+//! | `missing_settings` | the error of a process that lacks a setting for a safe start |
 //! | `task`, `background` | the label that a task has in test logs, and the runtime of shared clients |
 //! | `scheduling`, `trial`, `shard`, `watch` | tools for threads and tasks |
 //! | `time`, `machine_sleep`, `text` | durations of any length, the sleep of a machine, and the rules for text that people type |
@@ -25,6 +26,7 @@ pub(crate) mod log_limit;
 pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;
+mod missing_settings;
 mod on_behalf;
 pub mod open_files;
 #[cfg(feature = "otel")]
@@ -54,6 +56,7 @@ pub use self::{
     http_status::HttpStatus,
     metadata::{InvalidMetadata, Metadata},
     method_id::MethodId,
+    missing_settings::{MissingSetting, MissingSettings},
     queue_terms::{Priority, WaitLimit},
     response_kind::ResponseKind,
     resume_mark::ResumeMark,

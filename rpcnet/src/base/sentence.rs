@@ -15,7 +15,7 @@ pub enum Sentence {
     RunsAtPort,
     /// A call has a request id, but its method has none.
     NotKeyed,
-    /// A node rejects the feed of a caller that expects another cluster.
+    /// A server belongs to another cluster than its client expects, as its hello or its feed shows.
     OtherCluster,
     /// A node has no list of workers for a feed.
     NotJoined,

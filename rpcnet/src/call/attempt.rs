@@ -5,10 +5,7 @@
 use std::time::Duration;
 
 use super::Response;
-use crate::{
-    base::{Code, Executed, FULL, Handover, HandoverNote, Reason, Sentence, Status, WaitLimit},
-    descriptor::OtherTypes,
-};
+use crate::base::{Code, Executed, FULL, Handover, HandoverNote, Reason, Sentence, Status, WaitLimit};
 
 /// The terms that an attempt adds to its request. A plain call has the default.
 #[derive(Debug, Clone, Copy, Default)]
@@ -17,8 +14,6 @@ pub struct AttemptTerms {
     pub wait: Option<WaitLimit>,
     /// The step of a keyed call in the handover of its request id.
     pub handover: Option<Handover>,
-    /// Whether a generic service must have exactly the type arguments of the call, because another worker can have them.
-    pub needs_same_types: bool,
 }
 
 impl AttemptTerms {
@@ -65,8 +60,6 @@ pub enum FailureKind {
     Full,
     /// The server has no record of a keyed HTTP call, and leaves the call to the worker that has sent it.
     RunsAtPort,
-    /// The call was not sent, because the service of the server has other type arguments.
-    OtherTypes,
 }
 
 impl Failure {
@@ -103,7 +96,6 @@ impl From<Status> for Failure {
             (Reason::PermissionDenied, Executed::No) if Sentence::RunsAtPort.is_in(&status) => {
                 FailureKind::RunsAtPort
             }
-            _ if status.cause().is_some_and(|cause| cause.is::<OtherTypes>()) => FailureKind::OtherTypes,
             _ => FailureKind::Error,
         };
         Self { kind, status }

@@ -15,7 +15,7 @@ use crate::{
         trace_state::{TRACE_STATE, TraceParent},
     },
     codec::{Codecs, plain::route_key},
-    descriptor::{Idempotency, TypeArguments},
+    descriptor::Idempotency,
     schema::MethodSchema,
     transport::Identity,
 };
@@ -62,8 +62,6 @@ struct ExtraOptions {
 struct InternalOptions {
     /// A parent with its `tracestate`. It stays here if `trace` is replaced by a span of the same trace.
     inherited_parent: Option<TraceParent>,
-    /// Whether the name of the method comes from the client of a gateway, and can be invented.
-    has_unverified_name: bool,
     /// Whether [`HttpCaller::add_to`](super::HttpCaller::add_to) has written the HTTP client in the metadata.
     names_http_caller: bool,
     /// The hash of the first caller in a chain of calls. Origins take turns in the queue of a server.
@@ -76,8 +74,6 @@ struct InternalOptions {
     step: Option<Arc<StepCall>>,
     /// The large `Bytes` of the arguments.
     attachments: Option<Arc<[Attachment]>>,
-    /// Those of a generic service. A server with others must not get the call.
-    type_arguments: Option<&'static TypeArguments>,
 }
 
 impl ExtraOptions {
@@ -108,14 +104,12 @@ impl InternalOptions {
 
         Self {
             inherited_parent: self.inherited_parent.as_ref().or(base.inherited_parent.as_ref()).cloned(),
-            has_unverified_name: self.has_unverified_name || base.has_unverified_name,
             names_http_caller,
             origin: self.origin.or(base.origin),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
             route_key: self.route_key.or(base.route_key),
             step: self.step.as_ref().or(base.step.as_ref()).cloned(),
             attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
-            type_arguments: self.type_arguments.or(base.type_arguments),
         }
     }
 }
@@ -362,15 +356,6 @@ impl CallOptions {
         self
     }
 
-    /// Marks the name of an untyped call as the input of another client. Its spans then get the name only after a method has run.
-    /// For `rpcnet-http`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn unverified_name(mut self) -> Self {
-        self.extra_mut().internal.has_unverified_name = true;
-        self
-    }
-
     /// Announces that the client resumes the stream of the call. For `rpcnet-http`.
     #[doc(hidden)]
     #[must_use]
@@ -411,21 +396,6 @@ impl CallOptions {
         self.extra.as_ref()?.internal.route_key
     }
 
-    /// Returns the type arguments of a generic service whose name does not depend on them. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    #[inline]
-    pub fn get_type_arguments(&self) -> Option<&'static TypeArguments> {
-        self.extra.as_ref()?.internal.type_arguments
-    }
-
-    /// Replaces the type arguments. Options that a layer has copied from another call can have some.
-    #[inline]
-    pub(crate) fn set_type_arguments(&mut self, types: Option<&'static TypeArguments>) {
-        if types != self.get_type_arguments() {
-            self.extra_mut().internal.type_arguments = types;
-        }
-    }
-
     /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.
     #[doc(hidden)]
     #[must_use]
@@ -448,10 +418,6 @@ impl CallOptions {
     /// Returns the priority, if one is set.
     pub fn get_priority(&self) -> Option<Priority> {
         self.priority
-    }
-
-    pub(crate) fn has_unverified_name(&self) -> bool {
-        self.extra.as_ref().is_some_and(|extra| extra.internal.has_unverified_name)
     }
 
     pub(super) fn mark_http_caller(mut self) -> Self {

@@ -68,11 +68,9 @@ impl Request {
         layout: &'static MethodLayout,
         request_id: Option<Uuid>,
         payload: Bytes,
-        mut options: CallOptions,
+        options: CallOptions,
     ) -> Self {
         let method = layout.descriptor;
-        options.set_type_arguments(method.type_arguments);
-
         Self {
             name: MethodName::Static(method.path),
             method: method.id,
@@ -120,18 +118,7 @@ impl Request {
         let caller = metadata.and_then(|metadata| metadata.get(super::HttpCaller::METADATA_NAME));
         let caller = caller.or(self.options.get_on_behalf_of().map(OnBehalfOf::name));
         let caller = caller.map_or(0, |caller| MethodId::from_name(caller).to_bits());
-        Some(Uuid::from_u128(id ^ u128::from(self.dispatch_id().to_bits()) << 64 ^ u128::from(caller)))
-    }
-
-    /// Returns the id under which a client keeps its state for the method. Unlike `method`, it differs between the services of a
-    /// generic trait. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    #[inline]
-    pub fn dispatch_id(&self) -> MethodId {
-        match self.options.get_type_arguments() {
-            Some(types) => MethodId::from_bits(self.method.to_bits() ^ types.hash()),
-            None => self.method,
-        }
+        Some(Uuid::from_u128(id ^ u128::from(self.method.to_bits()) << 64 ^ u128::from(caller)))
     }
 
     /// Returns whether the method stops when its call is cancelled. Not part of the API.
@@ -220,10 +207,6 @@ impl Request {
     /// Converts the messages that the server cannot read.
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions, terms: AttemptTerms) -> Result<(), Status> {
-        if let Some(types) = self.options.get_type_arguments() {
-            types.check(server, terms.needs_same_types)?;
-        }
-
         let is_query = || terms.handover.is_some_and(|handover| handover.is_query());
         if let Some(caller) = self.options.get_on_behalf_of() {
             check_on_behalf(caller, &self.name, server, is_query())?;

@@ -67,6 +67,11 @@ impl ConnectError {
         matches!(self, Self::Dial { cause, .. } if cause.kind() == std::io::ErrorKind::ConnectionRefused)
     }
 
+    /// Returns whether the server at the address belongs to another [cluster](crate::ChannelBuilder::cluster_name).
+    pub fn is_other_cluster(&self) -> bool {
+        matches!(self, Self::Handshake { reason: CloseReason::OtherCluster { .. }, .. })
+    }
+
     /// Returns whether the server closed the connection before its hello, as a draining server does that still answers retries of
     /// keyed calls. Not part of the API.
     #[doc(hidden)]
@@ -103,6 +108,7 @@ pub(super) struct Connector {
     pub(super) is_keyed_only: bool,
     /// Whether connecting fails at once if the server does not serve yet.
     pub(super) skips_starting: bool,
+    pub(super) cluster_name: Option<Arc<str>>,
     pub(super) compression: bool,
     /// Whether the connections run in the background runtime instead of that of the caller.
     pub(super) is_in_background: bool,
@@ -148,6 +154,7 @@ impl Connector {
             Connection::new(Role::Connector, self.limits, tokio::time::Instant::now().into_std())
                 .keyed_only(self.is_keyed_only)
                 .skip_starting(self.skips_starting)
+                .expect_cluster(self.cluster_name.clone())
                 .with_compression(self.compression);
         let connection = ClientConnection::start(stream, address(), connection, self.stream_waiters.clone());
 

@@ -1,16 +1,14 @@
 //! The statements that a server makes about its services when a client connects.
 
-use std::fmt::Display;
-
 use crate::{base::MethodId, wire::MethodVersions};
 
 /// A statement about a service, as a hash. The hello lists it among the versions of methods.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Fact(MethodId);
 
 impl Fact {
     /// No method has such a path, because its name would contain white space.
-    pub(super) fn new(service: &str, statement: impl Display) -> Self {
+    fn new(service: &str, statement: &str) -> Self {
         Self(MethodId::from_name(&format!("{service}/ {statement}")))
     }
 
@@ -28,11 +26,23 @@ impl Fact {
         server.contains(self.0, 0)
     }
 
-    pub(super) fn to_bits(self) -> u64 {
-        self.0.to_bits()
-    }
-
     pub(crate) fn into_version(self) -> (MethodId, u32) {
         (self.0, 0)
+    }
+}
+
+/// The services and methods that a server has announced in its hello.
+#[derive(Debug, Clone)]
+pub struct AnnouncedServices(pub(crate) MethodVersions);
+
+impl AnnouncedServices {
+    /// Returns whether the server has this service, or `None` if its hello does not list its services.
+    pub fn serves(&self, service: &str) -> Option<bool> {
+        Fact::lists_services().is_in(&self.0).then(|| Fact::served(service).is_in(&self.0))
+    }
+
+    /// Returns whether the server has this version of a method.
+    pub fn has_version(&self, method: MethodId, fingerprint: u32) -> bool {
+        self.0.contains(method, fingerprint)
     }
 }

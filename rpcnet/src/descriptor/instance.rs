@@ -1,10 +1,8 @@
 //! The services of a generic trait: one for each set of type arguments that the program uses.
 
-use std::{any::TypeId, fmt::Display, ptr, sync::OnceLock};
+use std::{any::TypeId, ptr, sync::OnceLock};
 
-use super::{
-    MethodDescriptor, ServiceDescriptor, ServiceMethods, layout::LayoutCache, type_arguments::TypeArguments,
-};
+use super::{MethodDescriptor, ServiceDescriptor, ServiceMethods, layout::LayoutCache};
 use crate::base::MethodId;
 
 /// The descriptors of a generic trait. A `static` cannot depend on type arguments, so each instance is a copy that its first use creates.
@@ -31,20 +29,9 @@ impl Instances {
         Self { declared, first: OnceLock::new() }
     }
 
-    /// Returns the instance with these arguments. `T` is a type that has the same ones.
-    pub fn get<T: 'static>(
-        &self,
-        name: &'static str,
-        methods: ServiceMethods,
-        types: &[&'static str],
-        constants: &[&dyn Display],
-    ) -> &'static Instance {
-        self.find(TypeId::of::<T>(), &|id| {
-            // One type can keep the name of the trait, which other programs then still use for all types.
-            let shares_name = name == self.declared.name;
-            let arguments = shares_name.then(|| leak(TypeArguments::new(name, types, constants, methods)));
-            Instance::new(id, self.declared, name, methods, arguments)
-        })
+    /// Returns the instance that has the type arguments of `T`.
+    pub fn get<T: 'static>(&self, name: &'static str, methods: ServiceMethods) -> &'static Instance {
+        self.find(TypeId::of::<T>(), &|id| Instance::new(id, self.declared, name, methods))
     }
 
     fn find(&self, types: TypeId, create: &dyn Fn(TypeId) -> Instance) -> &'static Instance {
@@ -65,7 +52,6 @@ impl Instance {
         declared: &'static ServiceDescriptor,
         name: &'static str,
         service_methods: ServiceMethods,
-        type_arguments: Option<&'static TypeArguments>,
     ) -> Self {
         let path_of = |declared_path: &str| -> &'static str {
             format!("{name}{}", &declared_path[declared.name.len()..]).leak()
@@ -78,7 +64,6 @@ impl Instance {
                 id: MethodId::from_name(path),
                 aliases: Vec::from_iter(method.aliases.iter().map(|alias| path_of(alias))).leak(),
                 service_methods: Some(service_methods),
-                type_arguments,
                 layouts: LayoutCache::new(),
                 ..**method
             })

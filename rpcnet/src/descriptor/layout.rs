@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::{DescribedType, MethodDescriptor, PrintError, same_name::ServiceCheck};
 use crate::{
     base::MethodId,
-    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed, reflect::Traceable},
+    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed},
     wire::MethodVersions,
 };
 
@@ -122,13 +122,6 @@ impl MethodLayout {
             }
         }
         Ok(())
-    }
-
-    /// Returns the types of the arguments, the items, the result and the error.
-    pub(super) fn sent_types(&self) -> impl Iterator<Item = &Traceable> {
-        [&self.arguments, &self.request_item, &self.ok, &self.err]
-            .into_iter()
-            .flat_map(|layout| layout.message_type.parts)
     }
 
     /// Returns the layouts of all methods that this process has used.

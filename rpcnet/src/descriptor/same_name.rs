@@ -4,8 +4,12 @@ use std::{collections::BTreeMap, sync::Once};
 
 use serde::{Deserialize, Serialize};
 
-use super::{MethodLayout, fact::Fact, type_arguments::NAME_ADVICE};
+use super::{MethodLayout, fact::Fact};
 use crate::wire::MethodVersions;
+
+/// The advice for two services with one name.
+pub const NAME_ADVICE: &str = "give each service its own name with `#[rpc_trait(name = \"…\")]`, and each type of a generic trait its own \
+                               value of the constant in `name`";
 
 /// The minimum number of methods for a comparison. Each change of a single method would make its service differ entirely.
 const COMPARED_METHODS_MIN: usize = 2;
@@ -13,17 +17,14 @@ const COMPARED_METHODS_MIN: usize = 2;
 /// A service as one server has it. Part of its report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceVersion {
-    /// The service with its type arguments, if its name does not depend on them.
-    pub generic_name: Option<String>,
     /// The fingerprint of each method.
     pub methods: BTreeMap<String, u32>,
 }
 
 impl ServiceVersion {
     pub(crate) fn new(methods: &[&MethodLayout]) -> Self {
-        let types = methods.first().and_then(|method| method.descriptor.type_arguments);
         let versions = methods.iter().map(|method| (method.descriptor.name.to_owned(), method.fingerprint));
-        Self { generic_name: types.map(ToString::to_string), methods: versions.collect() }
+        Self { methods: versions.collect() }
     }
 
     /// Returns whether the two services have no version of a method in common.

@@ -186,11 +186,20 @@ pub struct BearerTokens {
 impl BearerTokens {
     /// Takes pairs of a caller's name and its token.
     pub fn new<'a>(tokens: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TokenError> {
-        let key = Uuid::new_v4().as_u64_pair();
-        let accepted = tokens.into_iter().map(|(caller, token)| {
-            parse_token(token).map(|token| (hash_token(key, token), Identity::new(caller)))
-        });
-        Ok(Self { key, accepted: accepted.collect::<Result<_, _>>()? })
+        let mut accepted = Self { key: Uuid::new_v4().as_u64_pair(), accepted: Vec::new() };
+        accepted.add(tokens)?;
+        Ok(accepted)
+    }
+
+    /// Accepts further tokens.
+    pub fn add<'a>(
+        &mut self,
+        tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<(), TokenError> {
+        for (caller, token) in tokens {
+            self.accepted.push((hash_token(self.key, parse_token(token)?), Identity::new(caller)));
+        }
+        Ok(())
     }
 
     /// Returns the caller of each token.

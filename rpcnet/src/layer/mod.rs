@@ -79,13 +79,11 @@
 //! [`Response`]: crate::Response
 //! [`Status`]: crate::Status
 
-mod authorize;
 pub(crate) mod bearer;
 mod client_request;
 mod invoker_service;
 mod trace;
 
-pub use authorize::{Authorize, AuthorizeLayer};
 pub use bearer::{Bearer, BearerLayer, TokenError};
 pub use client_request::ClientRequest;
 pub use invoker_service::{CallInvokerExt, InvokerService, LayeredInvoker};
@@ -93,5 +91,5 @@ pub use trace::{Trace, TraceLayer, TraceableRequest};
 
 pub use crate::{
     call::{BoxError, ResponseFuture},
-    server::layers::{RouterService, ServerRequest},
+    server::layers::{Authorize, AuthorizeLayer, RouterService, ServerRequest},
 };

@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::{
+    base::MissingSettings,
     descriptor::NAME_ADVICE,
     idempotency::store::StoreError,
     transport::{Address, InvalidIdentityPattern},
@@ -34,7 +35,7 @@ pub enum BindError {
         /// The method that was rejected.
         second: String,
     },
-    /// An access rule matches no method. Its name is probably misspelled, and the intended method would remain open.
+    /// An access rule matches no method. Its name is probably misspelled.
     #[error("invalid access rule: no method matches `{methods}`; the server has {available}")]
     NoSuchMethod {
         /// The methods to which the rule applies.
@@ -94,6 +95,12 @@ pub enum BindError {
         /// The error of the store. It is part of the message.
         cause: StoreError,
     },
+    /// The store cannot read or record the cluster to which it belongs.
+    #[error("cannot check the owner of the store: {0}")]
+    Store(StoreError),
+    /// The server lacks settings for a safe start, such as a store for its keyed methods.
+    #[error(transparent)]
+    Missing(#[from] MissingSettings),
 }
 
 fn duplicate_method_hint(first: &str, second: &str) -> String {

@@ -6,23 +6,24 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 #[cfg(feature = "tower")]
-use super::layers::{RouterService, ServerRequest};
+use super::layers::{AuthorizeLayer, RouterService, ServerRequest};
 use super::{
     bind_error::{BindError, DuplicateMethod},
+    deployment::{self, KeyedMethod},
     keyed::durable::{check_store, prepare_store},
     listen::open_ports::{OpenPort, PortKind},
     local::in_process::InProcessChannel,
     routing::{
         access::AccessRule, handler::untyped_handler, router::Router, service::Service, slots::SlotGroup,
     },
-    server::{Server, add_access_rule},
+    server::Server,
     settings::ServerSettings,
     shutdown::ShutdownSignal,
 };
 #[cfg(feature = "tower")]
 use crate::call::{BoxError, Response};
 use crate::{
-    base::{AppError, Metadata},
+    base::{AppError, Metadata, MissingSetting, MissingSettings},
     idempotency::{CacheLimits, store::RecordStore},
     transport::{
         Address, BoxFuture, Identity, IdentityPattern, InvalidIdentityPattern, Transport,
@@ -33,7 +34,7 @@ use crate::{
 
 /// Settings of a [`Server`].
 ///
-/// **A method without an access rule ([`allow`](Self::allow)) is open to every client that can connect.**
+/// **A server without access rules ([`allow`](Self::allow)) is open to every client that can connect.**
 ///
 /// All settings have defaults.
 ///
@@ -123,8 +124,9 @@ impl ServerBuilder {
 
     /// Adds an access rule: only `callers` may call `methods`.
     ///
-    /// **A method without a rule is open to every client that can connect.** To close the methods that have no rule of their
-    /// own, add the rule `allow("*", [])`.
+    /// A server without rules is open to every client that can connect. **If it has any rule, each of its methods needs one**, or
+    /// [`bind`](Self::bind) fails with the lines to add. [`allow_anyone`](Self::allow_anyone) opens a method, and `allow("*", [])`
+    /// closes all that have no other rule.
     ///
     /// | `methods` | applies to |
     /// |---|---|
@@ -133,6 +135,9 @@ impl ServerBuilder {
     /// | `"*"` | all methods |
     ///
     /// If several rules match a method, only the most specific one applies. Rules with the same `methods` are combined.
+    ///
+    /// RpcNet's own methods need no rule. Without one, the callers of all rules can read the list of workers and the schema, and only
+    /// the workers and trusted gateways can read the reports. Give operators a rule for `rpcnet/*`.
     ///
     /// `callers` are [identities](crate::Identity) or [patterns](crate::transport::IdentityPattern) that match several. A client
     /// has an identity if it connects with mutual TLS. All other calls are rejected before their arguments are decoded: with
@@ -154,6 +159,22 @@ impl ServerBuilder {
     /// ```
     pub fn allow<'a>(mut self, methods: &str, callers: impl IntoIterator<Item = &'a str>) -> Self {
         self.access_rules.push((methods.to_owned(), AccessRule::new(methods, callers)));
+        self
+    }
+
+    /// Adds an access rule that opens `methods` to every client that can connect, also to one without an identity. `methods` is a
+    /// pattern as in [`allow`](Self::allow), and a more specific rule still restricts its methods.
+    ///
+    /// ```
+    /// let server = rpcnet::Server::builder()
+    ///     .register("Catalog/list", |bytes| async move { Ok(bytes) })
+    ///     .register("Catalog/edit", |bytes| async move { Ok(bytes) })
+    ///     .allow_anyone("Catalog/list")
+    ///     .allow("Catalog/edit", ["spiffe://prod/ops/*"]);
+    /// # server.in_process().unwrap();
+    /// ```
+    pub fn allow_anyone(mut self, methods: &str) -> Self {
+        self.access_rules.push((methods.to_owned(), Ok(AccessRule::for_anyone(methods))));
         self
     }
 
@@ -231,6 +252,15 @@ impl ServerBuilder {
         self.transport(SystemTransport::plaintext())
     }
 
+    /// Sets the name of the cluster to which the server belongs. Default: that of the node that announces its services, or none.
+    ///
+    /// The server announces it on each connection, and a client with [another name](crate::ChannelBuilder::cluster_name) sends it no
+    /// call. This prevents mistakes, but does not control access: a client without a name calls any server.
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.settings.cluster_name = Some(name.into());
+        self
+    }
+
     /// Sets the limits of each connection.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.settings.limits = limits;
@@ -251,6 +281,9 @@ impl ServerBuilder {
     }
 
     /// Sets the limits for the records of keyed calls that are kept in memory.
+    ///
+    /// A [deployed](Self::bind) server with a keyed method needs a [`store`](Self::store), or limits with a
+    /// [chosen window](CacheLimits::with_window). **In memory, a repeat runs again after a restart.**
     pub fn cache_limits(mut self, limits: CacheLimits) -> Self {
         self.settings.cache = limits;
         self
@@ -384,18 +417,6 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets whether a graceful shutdown lasts until the records of keyed calls have expired, at most for its grace period. Default:
-    /// false. It has no effect with a shared [store](crate::store).
-    ///
-    /// The server runs no new request meanwhile, but answers repeats from its records. A deployment then runs no repeat twice, if the
-    /// grace period is longer than [`CacheLimits::window`]. A new process cannot use the address or the store before the end.
-    ///
-    /// It does not save unfinished requests with [steps](crate::Context::run_step), which need a shared store.
-    pub fn replay_until_expiry(mut self, replay: bool) -> Self {
-        self.settings.replay_until_expiry = replay;
-        self
-    }
-
     /// Adds a tower layer around every method: one of tower's, one of [`rpcnet::layer`](crate::layer), or your own. The layer
     /// that is added first is the outermost.
     ///
@@ -412,6 +433,7 @@ impl ServerBuilder {
         <L::Service as tower::Service<ServerRequest>>::Error: Into<BoxError>,
         <L::Service as tower::Service<ServerRequest>>::Future: Send + 'static,
     {
+        self.settings.missing_for_layers.extend(AuthorizeLayer::missing_setting_of(&layer));
         self.settings.layers.push(layer);
         self
     }
@@ -430,6 +452,7 @@ impl ServerBuilder {
         <L::Service as tower::Service<ServerRequest>>::Error: Into<BoxError>,
         <L::Service as tower::Service<ServerRequest>>::Future: Send + 'static,
     {
+        self.settings.missing_for_layers.extend(AuthorizeLayer::missing_setting_of(&layer));
         self.settings.once_layers.push(layer);
         self
     }
@@ -445,6 +468,7 @@ impl ServerBuilder {
     /// Returns the same errors as [`bind`](Self::bind), except [`BindError::Listen`].
     pub fn in_process(self) -> Result<InProcessChannel, BindError> {
         let (router, settings, _) = self.finish()?;
+        MissingSettings::check(deployment::missing_in_development(&settings, &router))?;
         Ok(InProcessChannel::from_router(router, settings))
     }
 
@@ -454,10 +478,40 @@ impl ServerBuilder {
         self.settings.store.clone()
     }
 
+    /// Returns the name of the cluster, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn configured_cluster_name(&self) -> Option<&str> {
+        self.settings.cluster_name.as_deref()
+    }
+
     /// Returns the limits for records in memory, for `rpcnet-app`.
     #[doc(hidden)]
     pub fn configured_cache_limits(&self) -> CacheLimits {
         self.settings.cache
+    }
+
+    /// Returns the lines that the layers lack, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn missing_for_layers(&self) -> Vec<MissingSetting> {
+        self.settings.missing_for_layers.clone()
+    }
+
+    /// Returns the lines that a deployed server with a keyed method would lack, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn missing_store(&self) -> Vec<MissingSetting> {
+        deployment::missing_store(&self.settings, Some(KeyedMethod::ANY))
+    }
+
+    /// Leaves the check for missing settings to `rpcnet-app`, which lists them together with its own.
+    #[doc(hidden)]
+    pub fn set_in_app(&mut self) {
+        self.settings.is_in_app = true;
+    }
+
+    /// Makes the server deployed because of another port of its process, for `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn set_deployed(&mut self) {
+        self.settings.is_deployed = true;
     }
 
     /// Returns whether the transport rejects clients without credentials, for `rpcnet-http`.
@@ -476,10 +530,15 @@ impl ServerBuilder {
     ///
     /// Connections wait until [`serve`](Server::serve) is called.
     ///
+    /// On the loopback interface or in memory, without TLS and [`allow_plaintext`](Self::allow_plaintext), a server is in *development*,
+    /// and needs no settings. Every other one is *deployed*. For a keyed method, it needs a [`store`](Self::store), and for a store that
+    /// several servers can share, a [`cluster_name`](Self::cluster_name).
+    ///
     /// # Errors
     ///
     /// Returns an error if the server cannot listen on the address, if two methods have the same id, if an access rule
     /// ([`allow`](Self::allow)) is invalid, or if the store cannot keep the requests of a durable method.
+    /// [`BindError::Missing`] lists the settings that the server lacks, also if its store belongs to another cluster.
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, BindError> {
         // Boxed, so that the crates that await this future do not compile it again.
         fn boxed(builder: ServerBuilder, address: Address) -> BoxFuture<'static, Result<Server, BindError>> {
@@ -490,7 +549,6 @@ impl ServerBuilder {
 
     async fn listen(self, address: Address) -> Result<Server, BindError> {
         let (mut router, mut settings, transport) = self.finish()?;
-        prepare_store(&router, settings.store.as_ref()).await?;
 
         let listener = match address.check_form() {
             Ok(()) => transport.listen(&address).await,
@@ -499,12 +557,21 @@ impl ServerBuilder {
         let listener = listener.map_err(|cause| BindError::Listen { address, cause })?;
 
         let address = listener.address();
+        settings.is_deployed |= transport.is_deployed_at(&address);
+        if !settings.is_in_app {
+            let missing = deployment::missing_settings(&settings, &router).await;
+            MissingSettings::check(missing.map_err(BindError::Store)?)?;
+        }
+        prepare_store(&router, settings.store.as_ref()).await?;
+        if settings.is_deployed && !settings.is_in_app {
+            deployment::claim_store(settings.store.clone(), settings.cluster_name.clone()).await?;
+        }
+
         let identity = transport.identity();
         settings.gateways.own_identity.clone_from(&identity);
 
-        let is_loopback = address.socket_addr().is_some_and(|addr| addr.ip().is_loopback());
         router.access_rules.is_unsecured_loopback =
-            is_loopback && identity.is_none() && !transport.requires_credentials();
+            address.is_loopback() && identity.is_none() && !transport.requires_credentials();
 
         let has_services = !router.services.lock().is_empty();
         let kind = PortKind::Rpc { identity: identity.clone(), has_services };
@@ -532,7 +599,7 @@ impl ServerBuilder {
             settings.operator_methods.add_to(&mut router)?;
         }
         for (methods, rule) in self.access_rules {
-            add_access_rule(&mut router, methods, rule)?;
+            router.allow(&methods, rule)?;
         }
         for group in self.slots {
             settings.method_limits.add_slots(&router, group)?;

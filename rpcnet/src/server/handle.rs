@@ -16,7 +16,7 @@ use super::{
     local::acceptor::not_serving,
     routing::{
         method_limits::LimitPatterns,
-        router::{MethodCallers, Router, service_of},
+        router::{MethodCallers, Router},
     },
     settings::ServerSettings,
     shutdown::{DrainChannel, DrainReport, ShutdownSignal},
@@ -94,17 +94,7 @@ impl ServerHandle {
             .collect()
     }
 
-    /// Keeps an untyped call to a generic service of this server from reaching a worker with other type arguments. For `rpcnet-http`.
-    #[doc(hidden)]
-    pub fn add_type_arguments(&self, request: &mut Request) {
-        let services = self.services.lock();
-        let own = services.iter().filter(|(service, _)| service_of(&request.name) == Some(service.name));
-        let types =
-            own.flat_map(|(service, _)| service.methods.first()).find_map(|method| method.type_arguments);
-        request.options.set_type_arguments(types);
-    }
-
-    /// Returns each method with the clients that may call it, or with `None` if it has no access rule. Empty until the server serves.
+    /// Returns each method with the clients that may call it, or with `None` if it is open to all. Empty until the server serves.
     /// For the diagnosis of `rpcnet-cluster`.
     #[doc(hidden)]
     pub fn method_callers(&self) -> impl Iterator<Item = (&String, &Option<Vec<IdentityPattern>>)> {

@@ -8,6 +8,7 @@
 //! | floor | content |
 //! |---|---|
 //! | `builder.rs`, `server.rs`, `handle.rs` | `ServerBuilder`, `Server` and `ServerHandle` |
+//! | `deployment.rs` | the settings without which a deployed server does not start |
 //! | `listen/` | the port: accepts connections, reads their calls, sends the responses, and drains them |
 //! | `shutdown.rs` | the state in which handles request a graceful shutdown |
 //! | `local/` | calls without a connection: those of `in_process`, those from the HTTP port, and those between the components of an app (`own_port`) |
@@ -26,6 +27,7 @@ pub(crate) mod bind_error;
 pub(crate) mod builder;
 pub(crate) mod call;
 mod defaults;
+pub(crate) mod deployment;
 mod dispatcher;
 pub(crate) mod full_limits;
 pub(crate) mod handle;

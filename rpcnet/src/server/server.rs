@@ -9,22 +9,27 @@ use super::{
     admission::ServerLoad,
     bind_error::BindError,
     defaults,
+    deployment::{self, KeyedMethod},
     handle::ServerHandle,
     keyed::durable::{check_store, prepare_store},
     listen::{accept::AcceptLoop, open_ports::OpenPort, starting::StartingListener},
     local::own_port::OwnPort,
     routing::{
-        access::AccessRule, handler::untyped_handler, router::Router, self_check::warn_about_settings,
-        service::Service, slots::SlotGroup,
+        access::{AccessRule, AccessRules},
+        handler::untyped_handler,
+        router::Router,
+        self_check::warn_about_settings,
+        service::Service,
+        slots::SlotGroup,
     },
     settings::ServerSettings,
     shutdown::ShutdownSignal,
     worker_settings::WorkerSettings,
 };
 use crate::{
-    base::AppError,
+    base::{AppError, MissingSetting, MissingSettings},
     idempotency::KeyedCallMonitor,
-    transport::{Address, BoxFuture, Identity, InvalidIdentityPattern, Listener},
+    transport::{Address, BoxFuture, Identity, Listener},
 };
 
 /// A server that is bound to an address. It accepts connections when [`serve`](Self::serve) is called.
@@ -100,8 +105,13 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// Returns an error if one of its methods has the same id as a method of the server, or is durable and needs another store.
+    /// Returns an error if one of its methods has the same id as a method of the server, or if it is keyed or durable and needs
+    /// another store.
     pub fn service(&mut self, service: impl Service) -> Result<(), BindError> {
+        if self.settings.is_deployed && !self.settings.is_in_app {
+            let method = KeyedMethod::in_service(service.descriptor());
+            MissingSettings::check(deployment::missing_store(&self.settings, method))?;
+        }
         if let Some(method) = service.descriptor().methods.iter().find(|method| method.durable) {
             check_store(self.settings.store.as_deref(), method.path)?;
             self.serve_requests()?;
@@ -123,7 +133,8 @@ impl Server {
     }
 
     /// Adds an access rule to the bound server, for methods that were added after binding; see [`ServerBuilder::allow`](crate::ServerBuilder::allow).
-    /// **A method without a rule is open to every client that can connect.**
+    ///
+    /// If the server has any rule when it starts to serve, a method without one rejects all calls, and the server logs an error.
     ///
     /// # Errors
     ///
@@ -133,7 +144,22 @@ impl Server {
         methods: &str,
         callers: impl IntoIterator<Item = &'a str>,
     ) -> Result<(), BindError> {
-        add_access_rule(&mut self.router, methods.to_owned(), AccessRule::new(methods, callers))
+        self.router.allow(methods, AccessRule::new(methods, callers))
+    }
+
+    /// Opens methods that were added after binding; see [`ServerBuilder::allow_anyone`](crate::ServerBuilder::allow_anyone).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no method matches `methods`.
+    pub fn allow_anyone(&mut self, methods: &str) -> Result<(), BindError> {
+        self.router.allow(methods, Ok(AccessRule::for_anyone(methods)))
+    }
+
+    /// Returns the names of the methods, and their access rules. For `rpcnet-app`, whose rules also cover forwarded methods.
+    #[doc(hidden)]
+    pub fn methods_and_rules(&mut self) -> (BTreeSet<String>, &mut AccessRules) {
+        (self.router.method_names(), &mut self.router.access_rules)
     }
 
     /// Adds slots to the bound server, for methods that were added after binding; see [`ServerBuilder::slots`](crate::ServerBuilder::slots).
@@ -194,6 +220,24 @@ impl Server {
     #[doc(hidden)]
     pub fn prepare_store(&self) -> impl Future<Output = Result<(), BindError>> + Send + use<> {
         prepare_store(&self.router, self.settings.store.as_ref())
+    }
+
+    /// Makes the cluster of the server the owner of its store, unless that has one. For `rpcnet-app`, as the last check of a deployed worker.
+    #[doc(hidden)]
+    pub fn claim_store(&self) -> impl Future<Output = Result<(), BindError>> + Send + use<> {
+        deployment::claim_store(self.settings.store.clone(), self.settings.cluster_name.clone())
+    }
+
+    /// Returns whether the server, or the HTTP port that it was bound with, is deployed. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn is_deployed(&self) -> bool {
+        self.settings.is_deployed
+    }
+
+    /// Returns the lines that a deployed server would lack for the records of these methods, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn missing_store(&self) -> Vec<MissingSetting> {
+        deployment::missing_store(&self.settings, KeyedMethod::in_router(&self.router))
     }
 
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.
@@ -272,16 +316,4 @@ impl Server {
         };
         (own_port, serving)
     }
-}
-
-pub(super) fn add_access_rule(
-    router: &mut Router,
-    methods: String,
-    rule: Result<AccessRule, InvalidIdentityPattern>,
-) -> Result<(), BindError> {
-    let rule = match rule {
-        Ok(rule) => rule,
-        Err(cause) => return Err(BindError::InvalidCaller { methods, cause }),
-    };
-    router.allow(rule).map_err(|available| BindError::NoSuchMethod { methods, available })
 }

@@ -16,6 +16,7 @@ use super::{
     routing::method_limits::MethodLimits,
 };
 use crate::{
+    base::MissingSetting,
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
     wire::{Limits, ServerMemory},
 };
@@ -23,6 +24,12 @@ use crate::{
 /// The settings that [`ServerBuilder`](crate::ServerBuilder) sets. Its methods describe them.
 #[derive(Debug)]
 pub(crate) struct ServerSettings {
+    pub(crate) cluster_name: Option<String>,
+    /// Whether the server needs the settings of `deployment`. Final once it listens.
+    pub(crate) is_deployed: bool,
+    /// Whether an app reports the missing settings, together with its own.
+    pub(crate) is_in_app: bool,
+    pub(crate) missing_for_layers: Vec<MissingSetting>,
     pub(crate) limits: Limits,
     pub(crate) compression: bool,
     pub(crate) cache: CacheLimits,
@@ -44,7 +51,6 @@ pub(crate) struct ServerSettings {
     pub(crate) admission: OnceLock<Arc<Admission>>,
     pub(crate) shutdown_timeout: Duration,
     pub(crate) replay_during_shutdown: Option<bool>,
-    pub(crate) replay_until_expiry: bool,
     #[cfg(feature = "tower")]
     pub(crate) layers: super::layers::Layers,
     #[cfg(feature = "tower")]
@@ -54,6 +60,10 @@ pub(crate) struct ServerSettings {
 impl Default for ServerSettings {
     fn default() -> Self {
         Self {
+            cluster_name: None,
+            is_deployed: false,
+            is_in_app: false,
+            missing_for_layers: Vec::new(),
             limits: Limits::default(),
             compression: false,
             cache: CacheLimits::default(),
@@ -72,7 +82,6 @@ impl Default for ServerSettings {
             admission: OnceLock::new(),
             shutdown_timeout: defaults::SHUTDOWN_TIMEOUT,
             replay_during_shutdown: None,
-            replay_until_expiry: false,
             #[cfg(feature = "tower")]
             layers: super::layers::Layers::default(),
             #[cfg(feature = "tower")]

@@ -1,6 +1,6 @@
 //! The settings of a server that is a worker of a cluster.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     call::gateways::OtherWorkers,
@@ -19,6 +19,8 @@ pub struct WorkerSettings {
     pub node: Option<Arc<dyn ServerNode>>,
     /// The same node, also if it has no gossip.
     pub durable_host: Option<Arc<dyn DurableHost>>,
+    /// The clusters of all nodes that announce the server.
+    pub cluster_names: BTreeSet<String>,
     /// The name with which the errors of the server appear in the logs of its clients.
     pub name: Option<String>,
     /// The limits of the operator, which replace those of the program. `None` if the process ignores their variable.
@@ -38,6 +40,7 @@ pub struct WorkerSettings {
 impl WorkerSettings {
     /// Passes each setting to the part that uses it. The router must have all its methods.
     pub(super) fn apply(self, router: &mut Router, settings: &mut ServerSettings) {
+        settings.cluster_name = select_cluster_name(settings.cluster_name.take(), self.cluster_names);
         settings.node = self.node;
         settings.durable_host = self.durable_host;
         router.worker = self.name;
@@ -56,4 +59,21 @@ impl WorkerSettings {
         settings.gateways.trusts_anonymous_workers = self.trusts_anonymous_workers;
         settings.gateways.workers = self.other_workers.filter(OtherWorkers::can_exist);
     }
+}
+
+/// Returns the name for the hello. A server that the nodes of several clusters announce has none, because the clients of each call it.
+fn select_cluster_name(own: Option<String>, mut of_nodes: BTreeSet<String>) -> Option<String> {
+    let Some(own) = own else {
+        return if of_nodes.len() == 1 { of_nodes.pop_first() } else { None };
+    };
+
+    if let Some(node) = of_nodes.iter().find(|name| **name != own) {
+        tracing::error!(
+            server = own,
+            node,
+            "the server and its node have different cluster names, so the clients of the node's cluster do not call it; pass the \
+             same `cluster_name` to both builders"
+        );
+    }
+    Some(own)
 }

@@ -219,7 +219,12 @@ async fn tls_accepts_zero_and_the_maximum() {
                 .underlying_transport(network.host([10, 0, 0, host]));
             set(builder, extreme).build().expect("valid settings")
         };
-        make_calls(|server| server.transport(tls(1)), |channel| channel.transport(tls(2))).await
+        let limits = CacheLimits::with_window(Duration::from_secs(300));
+        make_calls(
+            |server| server.transport(tls(1)).cache_limits(limits),
+            |channel| channel.transport(tls(2)),
+        )
+        .await
     })
     .await;
 }

@@ -48,8 +48,6 @@ pub struct CallSpan {
 #[derive(Debug)]
 struct UntypedMethod {
     name: MethodName,
-    /// Whether the method counts as known unless a server rejects it. False if the name is the input of another client.
-    is_trusted: bool,
 }
 
 impl CallSpan {
@@ -78,12 +76,8 @@ impl CallSpan {
             return Self::new(kind, method, Some(method), deadline, parent);
         }
 
-        let is_trusted = !request.options.has_unverified_name();
-        let name = if is_trusted { &*request.name } else { SYSTEM };
-
-        let mut call = Self::new(kind, name, None, deadline, parent);
-        call.untyped =
-            call.is_enabled().then(|| Box::new(UntypedMethod { name: request.name.clone(), is_trusted }));
+        let mut call = Self::new(kind, &request.name, None, deadline, parent);
+        call.untyped = call.is_enabled().then(|| Box::new(UntypedMethod { name: request.name.clone() }));
         call
     }
 
@@ -222,19 +216,15 @@ impl CallSpan {
     fn record_untyped_method(&mut self, exists: Option<bool>) {
         let Some(method) = self.untyped.take() else { return };
 
-        let is_known = exists.unwrap_or(method.is_trusted);
-        if is_known {
+        if exists.unwrap_or(true) {
             self.span.record("rpc.method", &*method.name);
-        } else {
-            self.span.record("rpc.method", OTHER_METHOD).record("rpc.method_original", &*method.name);
+            return;
         }
 
-        if is_known != method.is_trusted {
-            let name = if is_known { &*method.name } else { SYSTEM };
-            self.span.record("otel.name", name);
-            #[cfg(feature = "otel")]
-            crate::base::otel::rename(&self.span, name);
-        }
+        self.span.record("rpc.method", OTHER_METHOD).record("rpc.method_original", &*method.name);
+        self.span.record("otel.name", SYSTEM);
+        #[cfg(feature = "otel")]
+        crate::base::otel::rename(&self.span, SYSTEM);
     }
 
     /// Records that the call was dropped, unless it has a result.

@@ -77,6 +77,12 @@ impl Address {
         }
     }
 
+    /// Returns whether this is an IP address of the loopback interface, with a port.
+    #[doc(hidden)]
+    pub fn is_loopback(&self) -> bool {
+        self.socket_addr().is_some_and(|addr| addr.ip().to_canonical().is_loopback())
+    }
+
     /// Returns the host name without its port, or `None` for an IP address and for a Unix domain socket.
     pub fn host(&self) -> Option<&str> {
         match &self.0 {

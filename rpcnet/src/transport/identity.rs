@@ -74,6 +74,11 @@ pub struct InvalidIdentityPattern {
 }
 
 impl IdentityPattern {
+    /// Returns the pattern for one identity, even if that contains a `*`.
+    pub(crate) fn exact(identity: Identity) -> Self {
+        Self(PatternKind::Exact(identity.to_string()))
+    }
+
     /// Returns whether `identity` matches the pattern.
     pub fn matches(&self, identity: &Identity) -> bool {
         let name = identity.as_str();

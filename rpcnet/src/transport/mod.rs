@@ -112,6 +112,12 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     fn lacks_client_auth(&self) -> bool {
         false
     }
+
+    /// Returns whether a process that uses the transport at `address` is deployed, as opposed to in development.
+    #[doc(hidden)]
+    fn is_deployed_at(&self, address: &Address) -> bool {
+        !address.is_loopback() || self.presents_credentials() || self.requires_credentials()
+    }
 }
 
 /// Accepts connections until it is dropped.
@@ -193,5 +199,9 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
     fn lacks_client_auth(&self) -> bool {
         (**self).lacks_client_auth()
+    }
+
+    fn is_deployed_at(&self, address: &Address) -> bool {
+        (**self).is_deployed_at(address)
     }
 }

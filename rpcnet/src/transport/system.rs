@@ -43,4 +43,8 @@ impl Transport for SystemTransport {
     fn listen<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         self.transport_for(at).listen(at)
     }
+
+    fn is_deployed_at(&self, address: &Address) -> bool {
+        self.transport_for(address).is_deployed_at(address)
+    }
 }

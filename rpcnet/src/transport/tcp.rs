@@ -83,6 +83,10 @@ impl Transport for Tcp {
     fn listen_for_http<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(self.open(at, SendBuffer::Whole))
     }
+
+    fn is_deployed_at(&self, _: &Address) -> bool {
+        self.allow_non_loopback
+    }
 }
 
 /// `[::]` stands for all interfaces, also on a host whose kernel has no IPv6.

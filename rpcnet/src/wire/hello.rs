@@ -16,19 +16,22 @@
 //!
 //! ```text
 //!  0            16           32             36      38
-//! +------------+------------+--------------+-------+-----------------+----------------+
-//! | process id | records id | buffered max | count | method versions | handover terms |   unknown bytes at the end are skipped
-//! +------------+------------+--------------+-------+-----------------+----------------+
-//!   16 bytes     16 bytes     u32            u16     u32 each          16 or 32 bytes
+//! +------------+------------+--------------+-------+-----------------+----------------+--------------+
+//! | process id | records id | buffered max | count | method versions | handover terms | cluster name |
+//! +------------+------------+--------------+-------+-----------------+----------------+--------------+
+//!   16 bytes     16 bytes     u32            u16     u32 each          16 or 32 bytes   optional
 //! ```
+//!
+//! Before a cluster name, the terms always have 32 bytes. Unknown bytes at the end are skipped.
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tracing::warn;
 use uuid::Uuid;
 
 use super::{
+    cluster_name::ClusterName,
     limits::{Limits, STREAM_WINDOW_MIN},
     output::CloseReason,
 };
@@ -65,6 +68,9 @@ const BULK: u8 = 1;
 
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
+
+/// The size of the handover terms with a node id. Zeros fill shorter ones if a cluster name follows.
+const TERMS_BYTES: usize = 32;
 
 /// The random ids of a server. A client compares them to find out whether two connections lead to the same server.
 ///
@@ -123,6 +129,8 @@ pub(crate) struct MethodVersions {
     pub(crate) accepts_on_behalf: bool,
     /// Present if the keyed methods take part in handovers.
     pub(crate) handover: Option<HandoverTerms>,
+    /// The cluster of the server. A connector removes it when it has checked it.
+    pub(crate) cluster: Option<ClusterName>,
 }
 
 impl MethodVersions {
@@ -161,6 +169,10 @@ impl MethodVersions {
         Self { handover: Some(terms), ..self }
     }
 
+    pub(crate) fn with_cluster(self, name: Option<&str>) -> Self {
+        Self { cluster: name.map(ClusterName::new), ..self }
+    }
+
     #[inline]
     pub(crate) fn contains(&self, id: MethodId, fingerprint: u32) -> bool {
         self.entries.binary_search(&Self::entry(id, fingerprint)).is_ok()
@@ -170,21 +182,28 @@ impl MethodVersions {
         id.to_bits() as u32 ^ fingerprint
     }
 
-    fn encoded_len(&self) -> usize {
-        2 + 4 * self.entries.len() + self.handover.map_or(0, HandoverTerms::encoded_len)
-    }
+    /// Appends the list to the start of an extension.
+    fn encode(&self, extension: &mut BytesMut) {
+        extension.put_u16_le(self.entries.len() as u16);
+        self.entries.iter().for_each(|entry| extension.put_u32_le(*entry));
 
-    fn encode(&self, out: &mut BytesMut) {
-        out.put_u16_le(self.entries.len() as u16);
-        self.entries.iter().for_each(|entry| out.put_u32_le(*entry));
-        self.handover.into_iter().for_each(|terms| terms.encode(out));
+        let terms_end = extension.len() + TERMS_BYTES;
+        if let Some(terms) = self.handover {
+            terms.encode(extension);
+        }
+
+        if let Some(cluster) = &self.cluster {
+            extension.resize(terms_end, 0);
+            cluster.encode(EXTENSION_MAX.saturating_sub(terms_end), extension);
+        }
     }
 
     /// Returns `None` if the list is truncated. If it is not sorted, some calls avoid bincode without need.
     fn decode(mut bytes: &[u8]) -> Option<Self> {
         let count = bytes.try_get_u16_le().ok()?;
         let entries = (0..count).map(|_| bytes.try_get_u32_le().ok()).collect::<Option<_>>()?;
-        Some(Self { entries, handover: HandoverTerms::decode(bytes), ..Self::default() })
+        let cluster = bytes.get(TERMS_BYTES..).and_then(ClusterName::decode);
+        Some(Self { entries, handover: HandoverTerms::decode(bytes), cluster, ..Self::default() })
     }
 }
 
@@ -227,6 +246,16 @@ impl Hello {
         }
     }
 
+    /// Returns the reply of a server that does not serve yet. It has an extension only for the name of its cluster.
+    pub(crate) fn starting_reply(limits: &Limits, cluster_name: Option<&str>) -> Bytes {
+        let no_ids = cluster_name.map(|_| ServerIds { process: Uuid::nil(), records: Uuid::nil() });
+        let hello = Self { starting: true, ..Self::new(limits, no_ids) };
+
+        let mut reply = BytesMut::new();
+        hello.encode(&MethodVersions::default().with_cluster(cluster_name), &mut reply);
+        reply.freeze()
+    }
+
     /// Appends the hello to `out`. Only an acceptor sends `methods`.
     pub(crate) fn encode(&self, methods: &MethodVersions, out: &mut BytesMut) {
         let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
@@ -242,11 +271,14 @@ impl Hello {
         out.put_u32_le(self.calls_max);
         out.put_u32_le(self.streams_max);
         out.put_u32_le(self.stream_window);
-        out.put_u16_le(self.server.map_or(0, |_| (ServerInfo::BYTES + methods.encoded_len()) as u16));
+
+        let mut extension = BytesMut::new();
         if let Some(server) = &self.server {
-            server.encode(out);
-            methods.encode(out);
+            server.encode(&mut extension);
+            methods.encode(&mut extension);
         }
+        out.put_u16_le(extension.len() as u16);
+        out.put_slice(&extension);
     }
 
     /// Removes a hello from the front of `bytes`. Returns `None` until it is complete, and an error as soon as a byte

@@ -9,7 +9,7 @@ use super::{
     memory::Reservation,
     stream_id::StreamId,
 };
-use crate::base::{Sentence, Status};
+use crate::base::{Sentence, Status, text::Printable};
 
 /// An event of a connection.
 #[derive(Debug)]
@@ -104,6 +104,13 @@ pub enum CloseReason {
     StreamIdsExhausted,
     /// The worker has opened its port, but does not serve yet. Only cluster clients get this reason: a plain channel waits.
     Starting,
+    /// The server belongs to another cluster than the [one of this client](crate::ChannelBuilder::cluster_name). No call was sent.
+    OtherCluster {
+        /// The name that the server has announced. It can lack the end of a long name.
+        theirs: String,
+        /// The name that this client has.
+        ours: String,
+    },
 }
 
 impl CloseReason {
@@ -118,6 +125,13 @@ impl fmt::Display for CloseReason {
             CloseReason::Starting => {
                 write!(f, "the worker {}, and does not serve calls yet", Sentence::Starting)
             }
+            CloseReason::OtherCluster { theirs, ours } => write!(
+                f,
+                "{} `{}`, and not to `{}`; correct the address, or the client's RPCNET_CLUSTER, `--cluster` or `cluster_name`",
+                Sentence::OtherCluster,
+                Printable(theirs),
+                Printable(ours)
+            ),
             CloseReason::PeerClosed => f.write_str("the peer closed the connection"),
             CloseReason::TransportFailed(error) => write!(f, "the connection broke: {error}"),
             CloseReason::NotThisProtocol => write!(f, "the peer {}", Sentence::NotThisProtocol),

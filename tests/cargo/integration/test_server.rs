@@ -11,12 +11,17 @@ use std::{
 };
 
 use rpcnet::{
-    Channel, Limits, Server, ServerBuilder,
+    CacheLimits, Channel, Limits, Server, ServerBuilder,
     prelude::*,
     transport::memory::{MemoryHost, MemoryNetwork},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, task::JoinHandle};
+
+/// Returns a builder for a server with TLS or a Unix socket, which must state where its records are.
+pub(crate) fn deployed_server() -> ServerBuilder {
+    Server::builder().cache_limits(CacheLimits::with_window(Duration::from_secs(300)))
+}
 
 /// The test service.
 #[rpc_trait]

@@ -66,7 +66,7 @@ class ControlPlane(unittest.TestCase):
 
     def test_compose_names_the_cluster_after_its_project(self) -> None:
         command = ["docker-compose", "--file", DEPLOY / "compose.yaml", "--project-name=staging", "config", "--format=json"]
-        services = json.loads(run("env", "SECRETS_OWNER=1000", *command))["services"]
+        services = json.loads(run("env", "SECRETS_OWNER=1000", "RPCNET_STORE=memory?window=5min", *command))["services"]
         self.assertEqual(services["compute"]["environment"]["RPCNET_CLUSTER"], "staging")
 
         entrypoint = [part.replace("$$", "$").replace("/compute", "printenv") for part in services["compute"]["entrypoint"]]

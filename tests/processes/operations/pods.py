@@ -137,6 +137,10 @@ class TestCluster:
             self.dns.send_signal(signal.SIGHUP)
 
 
+# The values that the commands of the book put into the ConfigMap and the secret.
+STATED = {"RPCNET_CLUSTER": "default", "RPCNET_STORE": "memory?window=5min"}
+
+
 class Pod:
     """A worker, or the load generator if `role` is "client". `variables` replace those of the manifest."""
 
@@ -155,7 +159,7 @@ class Pod:
         mount = CONTAINER["volumeMounts"][0]["mountPath"]
         script = f'mkdir -p {mount} && mount --bind {SECRETS / role} {mount} && exec "$0" "$@"'
         command = [shutil.which("ip"), "netns", "exec", self.name, "sh", "-c", script, PROGRAM]
-        store = {"RPCNET_STORE": f"redb:{RUN / self.name}.redb"} if has_store else {}
+        store = {"RPCNET_STORE": f"redb:{RUN / self.name}.redb?window=5min"} if has_store else {}
         self.variables = (variables or self.environment()) | store | {"HOSTNAME": self.name}
         self.process = start(self.name, *command, *([role] if role == "client" else []), env=self.variables)
         for probe in [("readinessProbe", self.set_ready), ("livenessProbe", self.liveness.append)]:
@@ -170,7 +174,9 @@ class Pod:
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
                     value = {"status.podIP": self.ip, "metadata.name": self.name}[path]
                 case {"valueFrom": {"configMapKeyRef": _}}:
-                    value = "default"
+                    value = STATED["RPCNET_CLUSTER"]
+                case {"name": "RPCNET_STORE"}:
+                    value = STATED["RPCNET_STORE"]
                 case _:
                     value = (SECRETS / self.role / variable["valueFrom"]["secretKeyRef"]["key"]).read_text()
             values[variable["name"]] = value
@@ -201,7 +207,8 @@ class Pod:
 
     def get(self, path, **options):
         with contextlib.closing(self.connect(**options)) as connection:
-            connection.request("GET", path)
+            token = (SECRETS / "monitoring.token").read_text().strip()
+            connection.request("GET", path, headers={"Authorization": f"Bearer {token}"} if path == "/metrics" else {})
             response = connection.getresponse()
             text = response.read().decode()
         if response.status != 200:

@@ -93,20 +93,22 @@ class Https(unittest.TestCase):
     def assert_access(self, options, *, health, monitoring, calls):
         for path in ["/livez", "/readyz"]:
             self.assertEqual(self.request(path, *options).status, health, path)
-        for path in ["/", "/metrics", "/api/openapi.json"]:
+        for path in ["/", "/metrics"]:
             self.assertEqual(self.request(path, *options).status, monitoring, path)
+        self.assertEqual(self.request("/api/openapi.json", *options).status, 200 if monitoring == 403 else monitoring)
         self.assertEqual(self.request("/api/Compute/square", *JSON, "-d", '{"n":3}', *options).status, calls)
 
     def test_a_client_without_valid_credentials_gets_only_the_health_checks(self):
         for options in [[], ["--oauth2-bearer", "wrong"]]:
             self.assert_access(options, health=200, monitoring=401, calls=401)
 
-    def test_a_client_certificate_allows_calls(self):
-        self.assert_access(certificate(SECRETS / "client"), health=200, monitoring=200, calls=200)
+    def test_a_client_certificate_allows_only_calls(self):
+        self.assert_access(certificate(SECRETS / "client"), health=200, monitoring=403, calls=200)
 
     def test_the_token_and_other_identities_allow_no_calls(self):
-        for options in [["--oauth2-bearer", self.token], ["--user", f":{self.token}"], certificate(SECRETS / "worker")]:
+        for options in [["--oauth2-bearer", self.token], ["--user", f":{self.token}"]]:
             self.assert_access(options, health=200, monitoring=200, calls=403)
+        self.assert_access(certificate(SECRETS / "worker"), health=200, monitoring=403, calls=403)
 
     def test_rejects_the_certificate_of_another_issuer(self):
         run(DEPLOY / "create-secrets", RUN / "other")

@@ -7,7 +7,7 @@ import unittest
 
 import yaml
 
-from pods import DEPLOY, PROGRAM, ROOT, RUN, SECRETS, Pod, TestCluster, run, shell, start, wait_for
+from pods import DEPLOY, PROGRAM, ROOT, RUN, SECRETS, STATED, Pod, TestCluster, run, shell, start, wait_for
 
 COMMAND = PROGRAM.with_name("rpcnet")
 
@@ -73,16 +73,18 @@ class Platforms(unittest.TestCase):
             wait_for("the forward", lambda: "listening" in (RUN / f"forward-{network}.log").read_text())
 
         laptop = ["ip", "netns", "exec", "laptop", "env", "RPCNET_SEEDS=localhost:17001", f"RPCNET_SECURITY={SECRETS}/client/security.toml"]
-        self.assertEqual(call_square(*laptop), "9")
+        self.assertEqual(call_square(*laptop, "RPCNET_CLUSTER=default"), "9")
         self.assert_top_shows_all_pods(*laptop)
         self.assertRegex(run(*laptop, COMMAND, "why", second.name), "(?s)2 of 2 nodes responded.*No problem found")
 
     def test_a_worker_with_only_a_wildcard_for_calls_is_called_from_another_host(self) -> None:
-        [pod] = self.start_ready_pods(1, {"RPCNET_RPC_ADDRESS": "0.0.0.0:7001", "RPCNET_ALLOW_PLAINTEXT": "true"})
-        self.assertEqual(call_square("env", f"RPCNET_SEEDS={pod.ip}:7001", "RPCNET_ALLOW_PLAINTEXT=true"), "9")
+        [pod] = self.start_ready_pods(1, STATED | {"RPCNET_RPC_ADDRESS": "0.0.0.0:7001", "RPCNET_ALLOW_PLAINTEXT": "true"})
+        self.assertEqual(call_square("env", f"RPCNET_SEEDS={pod.ip}:7001", "RPCNET_CLUSTER=default", "RPCNET_ALLOW_PLAINTEXT=true"), "9")
 
     def test_the_replicas_of_compose_find_their_addresses(self) -> None:
         variables = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]["compute"]["environment"]
+        variables = {name: STATED[name] if value.startswith("${") else value for name, value in variables.items()}
+        variables["RPCNET_MONITORING_TOKEN"] = (SECRETS / "monitoring.token").read_text()  # as its entrypoint does
 
         # The first one starts before the name has an address.
         pods = self.start_ready_pods(1, variables)
@@ -91,23 +93,21 @@ class Platforms(unittest.TestCase):
         self.wait_until_joined()
         for pod in pods:
             self.assertIn(f"gossip={pod.ip}:7946", pod.output()[0])
-            self.assertNotIn("default name", (RUN / f"{pod.name}.log").read_text())
 
-    def test_a_name_sets_the_address_and_the_default_cluster_name_causes_a_warning(self) -> None:
+    def test_a_name_sets_the_address(self) -> None:
         (RUN / "named").write_text("10.0.0.200 outside\n")
         run("mount", "--bind", RUN / "named", "/etc/hosts")
         self.addCleanup(run, "umount", "/etc/hosts")
 
         variables = {"RPCNET_GOSSIP_ADDRESS": "0.0.0.0:7946", "RPCNET_REACHABLE_AT": "outside", "RPCNET_ALLOW_PLAINTEXT": "true"}
-        [pod] = self.start_ready_pods(1, variables)
+        [pod] = self.start_ready_pods(1, STATED | variables)
         self.assertIn("gossip=10.0.0.200:7946", pod.output()[0])
-        self.assertIn("default name", (RUN / f"{pod.name}.log").read_text())
 
     def test_the_recipe_for_one_port_serves_http_calls(self) -> None:
         [recipe] = re.findall(r"(.*) exec /compute", (ROOT / "book/src/operations/platforms.md").read_text())
         variables = dict(pair.split("=") for pair in recipe.replace("$PORT", "8080").split())
-        token = (SECRETS / "monitoring.token").read_text().strip()
-        [pod] = self.start_ready_pods(1, variables | {"RPCNET_MONITORING_TOKEN": token})
+        token = "call-token"
+        [pod] = self.start_ready_pods(1, STATED | variables | {"RPCNET_CALL_TOKEN": token})
 
         curl = ["curl", "--silent", "--header", "Host: compute.example", "--json", '{"n": 3}', f"http://{pod.ip}:8080/api/Compute/square"]
         self.assertEqual(run(*curl, "--oauth2-bearer", token).strip(), "9")

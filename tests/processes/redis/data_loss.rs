@@ -227,24 +227,46 @@ async fn no_retry_runs_twice_while_redis_evicts_any_keys() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn settings_that_can_lose_records_cause_a_warning_at_the_start() {
-    for (settings, is_unsafe) in
-        [("", true), ("appendonly yes\nappendfsync everysec", true), (DURABLE, false)]
-    {
-        let (log, redis) = (Log::capture(), RedisNode::start(settings));
-        TestServer::start(&redis.url()).await;
-        assert_eq!(log.contains("appendfsync always"), is_unsafe, "{settings}");
+async fn settings_that_can_lose_records_must_be_accepted() {
+    let missing = async |redis: &RedisNode, parameters: &str| {
+        let url = format!("{}?timeout=60&window=1h{parameters}", redis.url());
+        let store = RedisStore::connect(&url, RedisSettings::default()).await.unwrap();
+        String::from_iter(store.missing_settings().into_iter().map(|setting| setting.line + &setting.reason))
+    };
+
+    let during_rewrites = format!("{DURABLE}\nno-appendfsync-on-rewrite yes");
+    for settings in ["", "appendonly yes\nappendfsync everysec", &during_rewrites] {
+        let redis = RedisNode::start(settings);
+        let text = missing(&redis, "").await;
+
+        assert!(text.contains("may_lose_writes=true") && text.contains("appendfsync always"), "{text}");
+        assert_eq!(missing(&redis, "&may_lose_writes=true").await, "");
     }
 
-    let primary = RedisNode::start("repl-diskless-sync-delay 0");
+    let primary = RedisNode::start(&format!("{DURABLE}\nrepl-diskless-sync-delay 0"));
+    assert_eq!(missing(&primary, "").await, "");
+
     let _replica =
         RedisNode::start(&format!("replicaof {} {}", primary.address().ip(), primary.address().port()));
     wait_until("the replica is online", || primary.has_info(&["state=online"]));
 
-    for replicas in [0, 1] {
-        let (log, mut settings) = (Log::capture(), RedisSettings::default());
-        settings.replicas = replicas;
-        TestServer::start_with(&primary.url(), settings).await;
-        assert_eq!(log.contains("a failover of Redis"), replicas == 0);
+    let text = missing(&primary, "").await;
+    assert!(text.contains("may_lose_writes=true") && text.contains("set `replicas`"), "{text}");
+    assert_eq!(missing(&primary, "&replicas=1").await, "");
+
+    let url = format!("{}?lossless=true&may_lose_writes=true", primary.url());
+    let error = RedisStore::connect(&url, RedisSettings::default()).await.unwrap_err();
+    assert!(error.to_string().contains("contradicts"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn the_window_must_be_stated() {
+    let redis = RedisNode::start(DURABLE);
+
+    for (parameter, expected) in [("", Some("window=DURATION")), ("&window=5m", None)] {
+        let url = format!("{}?timeout=60{parameter}", redis.url());
+        let store = RedisStore::connect(&url, RedisSettings::default()).await.unwrap();
+        assert_eq!(store.missing_settings().first().map(|setting| &*setting.line), expected);
     }
 }

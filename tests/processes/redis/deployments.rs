@@ -13,7 +13,7 @@ use rpcnet_tests::{
     repository::read_file,
 };
 
-use crate::payments::{Log, TestServer};
+use crate::payments::{Log, TestServer, eventually};
 
 fn with_one_replica() -> RedisSettings {
     let mut settings = RedisSettings::default();
@@ -37,6 +37,14 @@ async fn check_failovers(mut redis: ReplicatedRedis, query: &str) {
     let url = redis.url().replace("://", "://rpcnet:PASSWORD@") + query;
     let server = TestServer::start_with(&url, with_one_replica()).await;
 
+    let claim = async |cluster| {
+        let store =
+            eventually("the store connects", async || RedisStore::connect(&url, with_one_replica()).await)
+                .await;
+        eventually("Redis replies", async || store.ownership().unwrap().claim_owner(cluster).await).await
+    };
+    assert_eq!(claim("shop").await, "shop");
+
     let mut payments = vec![server.pay().await];
     for fail_over in [ReplicatedRedis::crash_primary, |redis: &mut ReplicatedRedis| redis.switch_over()] {
         tokio::task::block_in_place(|| fail_over(&mut redis));
@@ -47,6 +55,7 @@ async fn check_failovers(mut redis: ReplicatedRedis, query: &str) {
             server.assert_replays(payment).await;
         }
     }
+    assert_eq!(claim("staging").await, "shop");
     assert!(
         redis.pair.iter().all(|node| !node.command("ACL LOG").contains("lua")),
         "the script was denied a command"
@@ -230,11 +239,6 @@ async fn namespaces_separate_applications_and_an_unknown_parameter_is_an_error()
     let shop = TestServer::start(&format!("redis://shop:secret@{}?namespace=shop", redis.address())).await;
     assert_ne!(shop.send(payment.id, None).await.unwrap(), payment.receipt);
 
-    let store = RedisStore::connect(&redis.url(), RedisSettings::default()).await.unwrap();
-    for (name, previous) in [("shop", None), ("billing", Some("shop"))] {
-        assert_eq!(store.replace_cluster_name(name).await.unwrap().as_deref(), previous);
-    }
-
     let url = format!("{}?prefix=secret", redis.url());
     let error = RedisStore::connect(&url, RedisSettings::default()).await.unwrap_err().to_string();
     assert!(
@@ -251,13 +255,14 @@ async fn url_carries_each_setting() {
     let redis = RedisNode::start(&of_server);
 
     expected.prefix = "{a}".to_owned();
-    expected.limits.window = Duration::from_secs(3_600);
+    expected.limits = rpcnet::CacheLimits::with_window(Duration::from_secs(3_600));
+    (expected.may_lose_writes, expected.owner) = (true, Some("shop".to_owned()));
     [expected.lease, expected.timeout, expected.finish_timeout] = [7, 60, 9].map(Duration::from_secs);
     expected.when_unavailable = WhenUnavailable::RunUnrecorded;
 
     let url = format!(
         "rediss://{}?key_prefix=%7Ba%7D&window=1h&lease=7s&timeout=60&finish_timeout=9s&when_unavailable=run_unrecorded\
-         &tls_roots={folder}/ca.crt&tls_certificate={folder}/tls.crt&tls_key={folder}/tls.key",
+         &may_lose_writes=true&owner=shop&tls_roots={folder}/ca.crt&tls_certificate={folder}/tls.crt&tls_key={folder}/tls.key",
         redis.address(),
         folder = folder.path().display()
     );

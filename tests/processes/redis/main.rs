@@ -6,6 +6,7 @@ mod data_loss;
 mod deployments;
 mod orders;
 mod outages;
+mod ownership;
 mod payments;
 mod replicas;
 mod workers;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet_app::prelude::*;
+use rpcnet_app::{cluster::ClusterMembership, prelude::*};
 use rpcnet_examples::signal::stop_signal;
 use tokio::{task::JoinSet, time::Instant};
 
@@ -12,16 +12,24 @@ pub(crate) async fn run(settings: AppBuilder) -> rpcnet::Result<()> {
     let stop = stop_signal()?;
 
     // The HTTP port of this process forwards calls to the workers.
-    let mut settings = settings.with_http(|http| Ok(http.forwarded_services(Schema::of::<ComputeClient>())));
-    if settings.security().is_some() {
-        settings = settings.with_http(|http| http.allow_calls(CALLERS));
+    let is_secured = settings.security().is_some();
+    let settings = settings.with_http(|http| Ok(http.forwarded_services(Schema::of::<ComputeClient>())));
+
+    let mut app = settings.join().await?;
+    if is_secured {
+        app = app.allow("Compute/*", CALLERS);
     }
 
-    let app = settings.join().await?;
-    let compute = ComputeClient::new(app.client());
+    let (node, compute) = (app.node().clone(), ComputeClient::new(app.client()));
+    app.run_until(run_jobs(node, compute, stop)).await?;
+    Ok(())
+}
+
+/// Starts jobs until `stop` completes, and waits for their results.
+async fn run_jobs(node: ClusterMembership, compute: ComputeClient<ResilientClient>, stop: impl Future) {
     let mut jobs = JoinSet::new();
     let start_jobs = async {
-        app.node().joined().await;
+        node.joined().await;
         let mut interval = tokio::time::interval(Duration::from_millis(25));
         for number in 1u64.. {
             interval.tick().await;
@@ -36,8 +44,6 @@ pub(crate) async fn run(settings: AppBuilder) -> rpcnet::Result<()> {
         _ = stop => {}
     }
     jobs.join_all().await;
-    app.node().leave().await;
-    Ok(())
 }
 
 async fn run_job(compute: ComputeClient<ResilientClient>, millis: u16) {

@@ -26,7 +26,7 @@ async fn worker(settings: AppBuilder) -> rpcnet::Result<()> {
     let (usage, mut entries) = mpsc::channel(1_000);
 
     let settings = settings.with_server(|server| server.allow_on_behalf(["spiffe://prod/clients/gateway"]));
-    let app = settings.with_http(|http| http.allow_monitoring([])).bind().await?;
+    let app = settings.bind().await?;
     app.service(VideosServer::new(Encoder { usage }))
         .service(BillingServer::new(ledger.clone()))
         .slots("encoders", 2, ["Videos/encode"])
@@ -53,7 +53,7 @@ async fn gateway(settings: AppBuilder) -> rpcnet::Result<()> {
 
     let settings = settings.with_http(move |http| {
         let http = http.forwarded_services(Schema::of::<VideosClient>()).forward_identities();
-        http.bearer_tokens([("tenants/acme", &*acme), ("tenants/globex", &*globex)])?.allow_monitoring([])
+        http.bearer_tokens([("tenants/acme", &*acme), ("tenants/globex", &*globex)])
     });
     settings.join().await?.run().await?;
     Ok(())

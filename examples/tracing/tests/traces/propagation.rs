@@ -312,15 +312,16 @@ async fn the_name_of_an_unknown_method_is_not_the_name_of_a_span() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_names_its_spans_only_after_methods_that_have_run() {
+async fn a_gateway_has_spans_only_for_the_methods_that_it_forwards() {
     let test = TestTrace::new();
     let client = test.serve_two_workers(|| untraced(SearchService::default())).await;
     // A paused clock would skip ahead while the sockets wait.
     tokio::time::resume();
-    let http = HttpServer::bind("127.0.0.1:0").await.unwrap();
+    let http = HttpServer::builder().forwarded_services(rpcnet::schema::Schema::of::<SearchClient>());
+    let http = http.bind("127.0.0.1:0").await.unwrap();
     http.set_client(&client);
 
-    for (method, millis, status) in [("find", 60_000, 200), ("invented", 60_000, 404), ("late", 0, 504)] {
+    for (method, millis, status) in [("find", 60_000, 200), ("invented", 60_000, 404), ("find", 0, 504)] {
         let request = format!(
             "POST /api/Search/{method} HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\n\
              Rpcnet-Timeout-Ms: {millis}\r\ntraceparent: {}\r\ntracestate: rojo=1\r\n\r\n",
@@ -336,13 +337,10 @@ async fn a_gateway_names_its_spans_only_after_methods_that_have_run() {
 
     tokio::time::pause();
     test.assert_spans(&[
+        "Search/find internal DEADLINE_EXCEEDED (error)",
         "Search/find internal OK",
         "  Search/find client OK",
-        "rpcnet (Search/invented) internal UNIMPLEMENTED (error)",
-        "  rpcnet (Search/invented) client UNIMPLEMENTED (error)",
-        "  rpcnet (Search/invented) client UNIMPLEMENTED (error)",
-        "rpcnet (Search/late) internal DEADLINE_EXCEEDED (error)",
     ])
     .await;
-    assert_eq!(test.trace_states(), ["rojo=1"; 6]);
+    assert_eq!(test.trace_states(), ["rojo=1"; 3]);
 }

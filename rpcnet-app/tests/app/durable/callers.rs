@@ -164,8 +164,8 @@ async fn a_durable_step_of_a_durable_order_continues_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_store_the_orders_continue_in_memory_with_a_warning() {
-    let warnings = Warnings::capture();
+async fn without_a_store_the_orders_continue_in_memory() {
+    discard_other_logs();
     let runs = Arc::new(Mutex::new(0));
 
     let counter = Arc::clone(&runs);
@@ -180,7 +180,6 @@ async fn without_a_store_the_orders_continue_in_memory_with_a_warning() {
     sleep(HOUR).await;
 
     assert_eq!((checkout.place(ID, 5).await.unwrap(), *runs.lock()), (5, 3));
-    assert_eq!(warnings.lines_with("only in memory").len(), 1, "{}", warnings.text());
 }
 
 #[tokio::test]

@@ -143,7 +143,11 @@ impl Shop {
         let backend = start_app(cluster.app("backend").store(&cluster.store()), |_| service).await;
         let web = cluster.app("web").start(|settings| Box::pin(settings.join())).await.unwrap();
 
+        // The windows are short, so that the outages of the tests can exceed them.
         let store = TestStore::new("checkout");
+        store.set_window(5 * MINUTE);
+        cluster.store().set_window(5 * MINUTE);
+
         Self { cluster, services, store, checkouts: Vec::new(), client: web.client(), backend }
     }
 

@@ -188,7 +188,7 @@ async fn a_gated_worker_continues_an_order_only_with_the_quorum() {
     let script = shop.script(plain_order);
     let wire = |settings: AppBuilder| async move {
         let needs_nine = |node: rpcnet_cluster::ClusterMembershipBuilder| {
-            node.quorum(rpcnet_cluster::QuorumRule::AtLeast(9.try_into().unwrap()))
+            node.quorum(rpcnet_cluster::QuorumRule::FixedSize(17.try_into().unwrap()))
         };
         let app = settings.quorum_gate().with_node(needs_nine).bind().await?;
         let script = script(BackendClient::new(app.client()));

@@ -38,7 +38,10 @@ async fn with_tls_only_a_rule_that_names_the_reports_gives_their_texts() {
             let app = app(&[("RPCNET_SECURITY", &file), ("RPCNET_SEEDS", seed)]).bind().await.unwrap();
             let (client, id) = (patient(&app.client()), *app.node().local_node_id().as_uuid());
 
-            let app = app.service(CreditServer::new(Bank { is_broken })).allow(rule, ["spiffe://test/*"]);
+            let app = app
+                .service(CreditServer::new(Bank { is_broken }))
+                .allow(rule, ["spiffe://test/*"])
+                .allow("Credit/*", ["spiffe://test/*"]);
             (RunningApp::start(app).await, client, id)
         };
         let (broken, client, id) = start("", true).await;
@@ -63,14 +66,6 @@ async fn with_tls_only_a_rule_that_names_the_reports_gives_their_texts() {
         let answer = why_during(&client, "Credit/grant", async || credit.grant().await).await;
         assert_contains(&answer, &["APP_ERROR", if gets_texts { TEXT } else { "rpcnet/*" }]);
         assert_eq!(answer.contains(TEXT), gets_texts, "{answer}");
-
-        // A gateway forwards the request of its anonymous client with its own identity.
-        let gateway = rpcnet_http::HttpServer::builder().allow_anonymous().bind(ANY_PORT).await.unwrap();
-        gateway.set_client(&client);
-        let asking = "proxy-rpcnet-error-texts: 1\r\n";
-        let report =
-            http_with(&gateway.local_addr().to_string(), "POST /api/rpcnet/status\nnull", asking).await;
-        assert!(report.contains("Credit/grant") && !report.contains(TEXT), "{report}");
     }
 }
 

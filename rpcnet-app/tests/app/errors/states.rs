@@ -110,13 +110,14 @@ async fn a_lost_quorum_has_the_same_advice_in_the_log_and_in_why() {
     let (log, cluster) = (Warnings::with_level(Level::INFO), TestCluster::new(1));
     let mut workers = Vec::new();
     for label in ["files-1", "files-2", "files-3"] {
-        workers.push(cluster.app(label).start(|settings| serve(settings.quorum_gate())).await.unwrap());
+        let app = cluster.app(label).var("RPCNET_CLUSTER_SIZE", 3);
+        workers.push(app.start(|settings| serve(settings.quorum_gate())).await.unwrap());
     }
     sleep(MINUTE).await;
     workers[0].cut_off();
     sleep(MINUTE).await;
 
-    let expected = ["has no quorum: 1 of 3 nodes", "start the missing nodes"];
+    let expected = ["has no quorum: 1 of 3 nodes", "start more nodes"];
     assert_eq!(log.lines_with("has no quorum").len(), 1, "{}", log.text());
     assert_contains(log.lines_with("WARN").concat(), &expected);
 
@@ -169,7 +170,7 @@ async fn the_log_and_why_name_each_full_limit_and_the_caller_that_leaks_uploads(
             let bytes_max = if name_bytes > 0 { 2 << 20 } else { Server::REQUEST_BYTES_MAX_DEFAULT };
             let app = serve(settings.with_server(move |server| server.request_bytes_max(bytes_max))).await?;
             let app = if uploads == 4 { app.slots("disk", 4, ["Files/*"]) } else { app };
-            Ok::<_, StartError>(app.allow("rpcnet/status", ["ops"]))
+            Ok::<_, StartError>(app.allow("Files/*", ["*"]).allow("rpcnet/status", ["ops"]))
         };
         let worker = cluster.app("files").identity("files").start(wire).await.unwrap();
         let ops = cluster.app("ops").identity("ops").connect().await.unwrap();

@@ -175,6 +175,9 @@ impl Shop {
     async fn start(backend: fn(&TestCluster) -> TestAppBuilder) -> Self {
         discard_other_logs();
         let (cluster, services) = (TestCluster::new(1), Services::default());
+        // Short, so that the outages of the tests can exceed it.
+        cluster.store().set_window(300 * SECOND);
+
         let backend = services.start(backend(&cluster)).await;
 
         let client = cluster.app("web").start(|settings| Box::pin(settings.join())).await.unwrap().client();

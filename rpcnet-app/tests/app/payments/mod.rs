@@ -1,6 +1,5 @@
 //! Keyed calls to apps with quotas, full tables, deployments and outages of their store.
 
-mod drains;
 mod rejections;
 mod room;
 mod shared_store;

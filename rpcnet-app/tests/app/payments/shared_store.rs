@@ -13,10 +13,23 @@ async fn the_test_store_conforms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_cluster_owns_the_test_store() {
+    use rpcnet::workspace::Ownership;
+
+    let store = TestStore::new("bank");
+    assert_eq!(store.owner().await.unwrap(), None);
+    assert_eq!(store.claim_owner("shop").await.unwrap(), "shop");
+
+    let guest = store.with_owner("billing");
+    assert_eq!((store.stated_owner(), guest.stated_owner()), (None, Some("billing")));
+    assert_eq!(guest.claim_owner("billing").await.unwrap(), "shop");
+}
+
+#[tokio::test(start_paused = true)]
 async fn records_survive_their_worker_and_an_outage_of_the_store() {
     let (cluster, bank) = (new_cluster(), Bank::default());
     let store = cluster.store();
-    let old = bank.start(cluster.app("old").store(&store).var("RPCNET_REPLAY_UNTIL_EXPIRY", true)).await;
+    let old = bank.start(cluster.app("old").store(&store)).await;
     let client = caller(&cluster, "first").await;
     client.charge(id(1), 0).await.unwrap();
 

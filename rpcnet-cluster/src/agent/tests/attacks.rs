@@ -18,9 +18,15 @@ fn keyring(n: u8) -> Keyring {
 
 /// Starts two nodes with a common keyring on the loopback interface, and returns them with the socket of an attacker.
 async fn start_pair() -> (ClusterMembership, ClusterMembership, UdpSocket) {
-    let first = ClusterMembership::builder().keyring(keyring(1)).join().await.unwrap();
+    let first = ClusterMembership::builder().cluster_name("rpcnet").keyring(keyring(1)).join().await.unwrap();
     let seeds = [first.local_addr()];
-    let second = ClusterMembership::builder().keyring(keyring(1)).seeds(seeds).join().await.unwrap();
+    let second = ClusterMembership::builder()
+        .cluster_name("rpcnet")
+        .keyring(keyring(1))
+        .seeds(seeds)
+        .join()
+        .await
+        .unwrap();
     timeout(TEST_TIMEOUT, second.joined()).await.expect("the nodes find each other");
     (first, second, UdpSocket::bind("127.0.0.1:0").await.unwrap())
 }

@@ -86,7 +86,7 @@ async fn assert_never_had_quorum(nodes: &[ClusterMembership]) {
 async fn assert_one_leader(nodes: &[ClusterMembership]) {
     let leader = nodes[0].leader("role").await.expect("there is a leader");
     for node in nodes {
-        node.require_quorum().unwrap();
+        assert!(node.holds_quorum());
         assert_eq!(node.leader("role").await.map(|node| node.id), Some(leader.id));
     }
 }

@@ -266,7 +266,7 @@ fn assert_no_response(socket: &MemorySocket) {
 async fn nodes_with_a_keyring_may_bind_to_all_interfaces() {
     let builder = || {
         let loopback = IpAddr::from([127, 0, 0, 1]);
-        ClusterMembership::builder().bind_addr("0.0.0.0:0").reachable_at(loopback)
+        ClusterMembership::builder().cluster_name("shop").bind_addr("0.0.0.0:0").reachable_at(loopback)
     };
     let error = builder().join().await.unwrap_err();
     assert!(error.to_string().contains("keyring("), "{error}");

@@ -28,7 +28,8 @@ async fn nodes_join_and_call_each_other_with_the_number_or_name_of_the_interface
     if env::var_os(IN_NAMESPACE).is_none() {
         return rerun_in_namespace();
     }
-    let builder = |address| ClusterMembership::builder().allow_plaintext().bind_addr(address);
+    let builder =
+        |address| ClusterMembership::builder().cluster_name("shop").allow_plaintext().bind_addr(address);
 
     let server = Server::builder().allow_plaintext().register("echo", |bytes| async move { Ok(bytes) });
     let mut server = server.bind("[fe80::11%lo]:7001").await.unwrap();

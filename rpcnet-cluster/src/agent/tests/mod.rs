@@ -340,11 +340,17 @@ async fn the_error_for_a_port_in_use_contains_the_address_and_a_solution() {
 async fn rejects_unencrypted_gossip_outside_of_the_loopback_interface_unless_allowed() {
     let error = ClusterMembership::builder().bind_addr("0.0.0.0:0").join().await.unwrap_err();
     assert!(error.to_string().contains("allow_plaintext()"), "{error}");
-    let error =
-        ClusterMembership::builder().bind_addr("0.0.0.0:0").allow_plaintext().join().await.unwrap_err();
+    let error = ClusterMembership::builder()
+        .cluster_name("shop")
+        .bind_addr("0.0.0.0:0")
+        .allow_plaintext()
+        .join()
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("reachable_at(ip)"), "{error}");
     let loopback = IpAddr::from([127, 0, 0, 1]);
     let node = ClusterMembership::builder()
+        .cluster_name("shop")
         .bind_addr("0.0.0.0:0")
         .allow_plaintext()
         .reachable_at(loopback)

@@ -93,8 +93,7 @@ fn describe_missing_service(call: &Call<'_>, snapshot: &Snapshot) -> Option<Stri
 
     let service = service_of(&call.request.name)?;
     let matching = || snapshot.workers.iter().filter(|worker| call.shared.selection.matches(worker));
-    let has_service = |worker: &Worker| call.shared.selection.has_service(worker, call.request);
-    if matching().next().is_none() || matching().any(has_service) {
+    if matching().next().is_none() || matching().any(|worker| worker.may_serve(&call.request.name)) {
         return None;
     }
 
@@ -102,14 +101,6 @@ fn describe_missing_service(call: &Call<'_>, snapshot: &Snapshot) -> Option<Stri
         Some(selector) => format!("worker that matches `{}`", Printable(selector)),
         None => "worker".to_owned(),
     };
-    if let Some(types) = call.request.options.get_type_arguments()
-        && matching().any(|worker| worker.may_serve(&call.request.name))
-    {
-        return Some(format!(
-            "no {workers} serves `{types}` (those of `{service}` have other type arguments)"
-        ));
-    }
-
     let others: BTreeSet<_> = matching().flat_map(Worker::services).collect();
     let others: Vec<_> = others.into_iter().take(LISTED_NAMES_MAX).collect();
     Some(format!("no {workers} serves `{service}` (they serve {others:?})"))

@@ -266,9 +266,7 @@ impl<'a> Plan<'a> {
 
         let is_only_worker =
             release.worker.instance() != target.instance() || self.schedule.pinned_to().is_some();
-        let mut attempt = self.start_attempt(now, Arc::clone(&release.worker), is_only_worker);
-        attempt.terms.needs_same_types &= !release.has_found_record;
-        attempt
+        self.start_attempt(now, Arc::clone(&release.worker), is_only_worker)
     }
 
     /// Records that the handover to `target` has failed at `worker`. It counts as an attempt there, although the call was not sent.
@@ -321,11 +319,7 @@ impl<'a> Plan<'a> {
         });
 
         let wait = self.room.wait_limit(now, &self.route(), parallel).filter(|_| prior.is_none());
-        let may_have_record = self.schedule.pinned_to() == Some(endpoint.instance());
-        let needs_same_types =
-            !may_have_record && shared.selection.needs_same_types(endpoint.instance(), request);
-
-        let terms = AttemptTerms { wait, handover: self.handover, needs_same_types };
+        let terms = AttemptTerms { wait, handover: self.handover };
         Attempt { prior, terms, ..self.count_attempt(now, endpoint, parallel) }
     }
 

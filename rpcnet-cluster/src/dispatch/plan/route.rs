@@ -160,7 +160,7 @@ impl Route<'_> {
         let diverts = || endpoint.health().diverts((now, call.random), call.health_key(), || call.affinity());
 
         let service = match status.service {
-            _ if !self.has_service(worker) => Standing::LacksService,
+            _ if !worker.may_serve(&call.request.name) => Standing::LacksService,
             _ if endpoint.lacks_method(call.request.method) => Standing::LacksMethod,
             standing if is_routed => standing,
             _ if is_keyed && !call.can_move_keyed_call() => Standing::Healthy,
@@ -171,15 +171,6 @@ impl Route<'_> {
             standing => standing,
         };
         EndpointStatus { service, ..status }
-    }
-
-    /// A keyed call follows its record also to a worker with only similar type arguments.
-    #[inline]
-    fn has_service(&self, worker: &Worker) -> bool {
-        let Call { shared, request, .. } = self.call;
-        shared.selection.has_service(worker, request)
-            || self.schedule.pinned_to() == Some(worker.instance())
-                && shared.selection.serves(worker, request)
     }
 
     /// Adds the findings of this call to the status. A list does not show a drain, and a backoff can end before the next attempt.
@@ -253,7 +244,7 @@ impl Route<'_> {
         }
         if self.scope() != PickScope::All
             && let Some(subset) =
-                selection.subset_indexes(now, snapshot, self.call.request.dispatch_id(), is_suitable)
+                selection.subset_indexes(now, snapshot, self.call.request.method, is_suitable)
         {
             return Ok(with_statuses(subset.iter().map(worker_at).collect(), true));
         }

@@ -143,10 +143,6 @@ impl Membership {
             partition_glue::evaluate(partitions, now, quorum_rule, table, detector, lifecycle, rng);
         table.observe_all(now, exclusions);
         self.apply_partition_outputs(now);
-
-        if let Some(record) = partition_glue::announce_cut_off(&self.partitions, self.table.local_record()) {
-            self.update_local_record(now, record);
-        }
     }
 }
 
@@ -244,11 +240,6 @@ impl Membership {
         }
 
         self.lifecycle.seeds.record_sender(sender);
-        if sender.is_established && !sender.in_minority {
-            self.partitions.handle_contact_with_quorum();
-        } else if sender.is_established && self.table.visible(sender.from).is_some() {
-            self.partitions.handle_contact_with_minority(sender.from);
-        }
         if self.detector.prober().is_monitored(sender.from) {
             let exclusions = partition_glue::report_peer(&mut self.partitions, now, &self.table, sender);
             self.table.observe_all(now, exclusions);
@@ -487,13 +478,8 @@ impl Membership {
 
         let refutation =
             detection::learn_from_refutation(transition, self.local_id(), self.partitions.is_split());
-        let exclusion = partition_glue::report_transition(
-            &mut self.partitions,
-            now,
-            &self.quorum_rule,
-            &self.table,
-            transition,
-        );
+        let exclusion =
+            partition_glue::report_transition(&mut self.partitions, now, &self.quorum_rule, transition);
         for observation in refutation.into_iter().chain(exclusion) {
             self.table.observe(now, id, observation);
         }

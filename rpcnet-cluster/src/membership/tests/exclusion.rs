@@ -193,42 +193,6 @@ fn after_a_pause_a_node_needs_more_responses_if_members_are_missing() {
     }
 }
 
-/// Nodes 0 and 1 continue as a cluster of two, in which node 0 wins the tie. Node 2 still counts three nodes, and reaches two.
-#[test]
-fn an_excluded_node_does_not_form_a_second_majority_with_the_minority() {
-    let mut cluster = stable_cluster(3, 1);
-    cluster.pause(2);
-    cluster.run_for(secs(30));
-    cluster.split_at(1);
-    cluster.run_for(secs(30));
-    cluster.resume(2);
-    cluster.run_for(secs(90));
-    assert_eq!([0, 1, 2].map(|index| holds_quorum(&cluster, index)), [true, false, false]);
-    cluster.unblock_links();
-    cluster.run_for(secs(30));
-    assert!((0..3).all(|index| holds_quorum(&cluster, index)));
-}
-
-/// Nodes 0 to 2 still count the first five nodes. The four new nodes count the seven that they have met.
-#[test]
-fn nodes_that_joined_during_a_partition_do_not_form_a_second_majority() {
-    let mut cluster = stable_cluster(5, 1);
-    (3..5).for_each(|index| cluster.silence_host(index));
-    cluster.run_for(secs(20));
-    let joined = [(); 4].map(|()| cluster.start_node(&[addr(0)]));
-    cluster.run_for(secs(20));
-    cluster.split_at(5);
-    cluster.run_for(secs(10));
-    for _ in 0..60 {
-        assert!(joined.iter().all(|&index| holds_quorum(&cluster, index)));
-        assert!((0..3).all(|index| !holds_quorum(&cluster, index)));
-        cluster.run_for(secs(1));
-    }
-    cluster.unblock_links();
-    cluster.run_for(secs(60));
-    assert!(cluster.running_nodes().all(|index| holds_quorum(&cluster, index)));
-}
-
 /// The other nodes stop counting it as soon as they get its notice.
 #[test]
 fn a_leaving_node_does_not_hold_the_quorum() {

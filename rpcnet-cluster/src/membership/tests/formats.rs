@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use uuid::Uuid;
 
-use crate::base::{CUT_OFF_VALUE, LEAVING_TAG};
+use crate::base::LEAVING_TAG;
 use crate::membership::message::*;
 use crate::membership::table::{
     EncodedRecord, MemberRecord, MemberStatus, MemberUpdate, NodeProfile, ObserverRings, SuccessorState,
@@ -314,7 +314,8 @@ fn the_neighbours_on_the_rings_are_fixed() {
 fn reserved_tags_are_fixed() {
     FIXTURE.assert_value("tag.draining", DRAINING_TAG);
     FIXTURE.assert_value("tag.identity", IDENTITY_TAG);
-    ADDITIONS.assert_value("tag.leaving", [LEAVING_TAG, CUT_OFF_VALUE]);
+    // Nodes of 0.2.5 also send this value. A receiver reads only the key.
+    ADDITIONS.assert_value("tag.leaving", [LEAVING_TAG, "cut"]);
 }
 
 /// A node sends these texts in response to a request, and the sender recognizes the cause by them.

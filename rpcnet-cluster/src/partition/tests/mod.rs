@@ -152,25 +152,11 @@ fn member_change(
         previous,
         current,
         is_leaving: false,
-        is_cut_off: false,
         crashed,
         restarted,
         counts_for_quorum: true,
         addr,
     }
-}
-
-#[test]
-fn a_replacement_waits_for_a_silent_peer_only_until_it_returns() {
-    use NodeState::{Alive, Failed};
-    let mut detector = PartitionDetector::new((QuorumRule::Majority, 0.1, false), node_id(0), node_hash(0));
-    detector.update_witnesses(&MemberChange { is_leaving: true, ..member_change(1, None, Alive, false) });
-
-    detector.update_witnesses(&member_change(2, Some(Alive), Failed, false));
-    assert!(detector.waits_for_witness());
-
-    detector.update_witnesses(&member_change(2, Some(Failed), Alive, false));
-    assert!(!detector.waits_for_witness());
 }
 
 #[test]
@@ -456,17 +442,6 @@ fn the_baseline_shrinks_only_if_the_peers_hold_the_quorum_too() {
     node.peers_in_minority = false;
     node.run_for_secs(1);
     assert_eq!(node.detector.quorum().total, 2);
-}
-
-/// The other side may already count five nodes, of which it has three.
-#[test]
-fn a_node_that_has_just_joined_the_other_side_decides_a_tie() {
-    let mut node = TestDetector::stable(4);
-    node.join(4);
-    node.run_for_secs(2);
-    node.set_states(&[2, 3, 4], NodeState::Failed);
-    node.run_for_secs(20);
-    assert!(!node.detector.quorum().held);
 }
 
 #[test]

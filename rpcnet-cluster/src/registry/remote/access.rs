@@ -55,13 +55,17 @@ impl FeedAccess {
         let restricted = identity.and_then(|identity| self.transport.with_expected_server(identity));
         let transport = restricted.unwrap_or_else(|| Arc::clone(&self.transport));
 
+        // A server can serve the feed without announcing its cluster, as those of release 0.2.5 do. The feed then checks the name.
         let mut metadata = Metadata::new();
         if let Some(name) = &self.cluster_name {
             metadata.insert(CLUSTER_METADATA, &cluster_value(name)).map_err(feed_error)?;
         }
 
-        let channel =
-            Channel::builder(&node.address).transport(transport).skip_starting_server().connect_lazy();
+        let channel = Channel::builder(&node.address)
+            .transport(transport)
+            .optional_cluster_name(self.cluster_name.as_deref())
+            .skip_starting_server()
+            .connect_lazy();
 
         // With the mark, the channel leaves a silent node early. A deployment can replace all known workers before the keepalive ends.
         let mut options = CallOptions::new().metadata(metadata).resume_mark(ResumeMark::start());

@@ -57,7 +57,8 @@ impl RemoteRegistryBuilder {
         Self { follows_workers: true, ..self }
     }
 
-    /// Accepts only nodes with this [cluster name](crate::ClusterMembershipBuilder::cluster_name). Default: any name.
+    /// Accepts only nodes and workers with this [cluster name](crate::ClusterMembershipBuilder::cluster_name). Default: that of the
+    /// [`Balancer`](Balancer::cluster_name), or any name.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.access.cluster_name = Some(name.into());
         self
@@ -161,7 +162,12 @@ impl RemoteRegistryBuilder {
         }
     }
 
-    fn spawn(self, feed_ends: FeedEnds) -> WorkerRegistry {
+    fn spawn(mut self, feed_ends: FeedEnds) -> WorkerRegistry {
+        match &self.access.cluster_name {
+            Some(name) => self.balancer = self.balancer.cluster_name(name),
+            None => self.access.cluster_name = self.balancer.configured_cluster_name().map(str::to_owned),
+        }
+
         let transport = Arc::clone(&self.access.transport);
         let source = RemoteSource::start(self.addresses, self.follows_workers, self.access, feed_ends);
         WorkerRegistry::from_source(source, transport, self.balancer)

@@ -68,7 +68,7 @@ pub(super) fn advice_for_rejection(error: &Status) -> Option<&'static str> {
             "An `App` shows its list to the callers that may call `rpcnet/feed`. If it requires a token, set `bearer_token`",
         ),
         _ if Sentence::OtherCluster.is_in(error) => {
-            Some("Correct the address, or the name of the cluster: for an `App`, RPCNET_CLUSTER")
+            Some("A caller needs the same RPCNET_CLUSTER as its workers")
         }
         _ => None,
     }

@@ -43,6 +43,11 @@ fn explain(error: &str, port: Option<PortKind>) -> Problem {
         Some(PortKind::Http) => {
             Problem::error("http_port", "advertises an HTTP port as its RPC address", ADVERTISE_FIX)
         }
+        None if has(Sentence::OtherCluster) => with_error(
+            "other_cluster",
+            "has an address at which a server of another cluster responds",
+            "correct the address, or give the worker and its clients the same RPCNET_CLUSTER or `cluster_name`",
+        ),
         None if has(Sentence::AlpnRejected) || has(Sentence::AlpnMissing) => with_error(
             "http_port",
             "advertises a port with another protocol, such as its HTTPS port",

@@ -159,11 +159,9 @@ fn state_problem(member: &Member) -> Option<Problem> {
             "is starting, and gets no calls yet",
             "if this lasts, check what its program waits for before `App::run`",
         ),
-        "draining" if member.tags.contains_key(LEAVING_TAG) => Problem::warning(
-            "draining",
-            "is draining, and gets no new calls",
-            "wait for its shutdown; with `RPCNET_REPLAY_UNTIL_EXPIRY`, that lasts until its records have expired",
-        ),
+        "draining" if member.tags.contains_key(LEAVING_TAG) => {
+            Problem::warning("draining", "is draining, and gets no new calls", "wait for its shutdown")
+        }
         "draining" => Problem::warning(
             "draining",
             "is draining, and gets no new calls",

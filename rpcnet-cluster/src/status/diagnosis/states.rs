@@ -37,7 +37,7 @@ impl StalledQuorum {
 }
 
 fn missing_quorum(cause: &str, fix: &str) -> Problem {
-    let fix = format!("{fix}; until then, `quorum_gate` rejects writes, and there is no leader");
+    let fix = format!("{fix}; until then, there is no leader, and a `quorum_gate` rejects writes");
     Problem::warning("quorum_lost", format!("has no quorum: {cause}"), fix)
 }
 

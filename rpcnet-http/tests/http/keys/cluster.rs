@@ -3,13 +3,13 @@
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::{Address, ServerBuilder, ServerHandle, prelude::*, transport::tls::Tls};
+use rpcnet::{Address, ServerBuilder, ServerHandle, prelude::*, schema::Schema, transport::tls::Tls};
 use rpcnet_cluster::{
     ClusterMembership, ClusterMembershipBuilder, LoadBalancing, ResilientClient, WorkerRegistry,
 };
 use rpcnet_http::{HttpExt, HttpServer, HttpServerBuilder};
 
-use crate::test_server::{ANY_PORT, HttpResponse, request};
+use crate::test_server::{ANY_PORT, HttpResponse, request, with_records};
 
 pub(super) const KEY: &str = "Idempotency-Key: order-7";
 pub(super) const ANN: &str = "Authorization: Bearer a";
@@ -103,7 +103,7 @@ impl TestCluster {
     }
 
     pub(super) async fn gateway(&mut self, http: HttpServerBuilder) -> HttpServer {
-        let http = http.bind(ANY_PORT).await.unwrap();
+        let http = http.forwarded_services(Schema::of::<BankClient>()).bind(ANY_PORT).await.unwrap();
         let _ = self.join(&http, ClusterMembership::builder()).await;
         http
     }
@@ -125,7 +125,8 @@ impl TestCluster {
 
     pub(super) async fn serve(&self, http: &HttpServer, server: ServerBuilder) -> (Address, ServerHandle) {
         let service = BankService { worker: self.worker_count, ledger: Arc::clone(&self.ledger) };
-        let server = server.service(BankServer::new(service)).http(http).bind(ANY_PORT).await.unwrap();
+        let server =
+            with_records(server).service(BankServer::new(service)).http(http).bind(ANY_PORT).await.unwrap();
         let (address, handle) = (server.local_addr(), server.handle());
 
         tokio::spawn(server.serve());
@@ -143,7 +144,7 @@ impl TestCluster {
             node = node.transport(tls.clone());
         }
         let seeds = self.nodes.iter().map(|(node, _)| node.local_addr());
-        let node = node.seeds(seeds).http(http).join().await.unwrap();
+        let node = node.cluster_name("rpcnet").seeds(seeds).http(http).join().await.unwrap();
 
         let client = ResilientClient::new(WorkerRegistry::new(&node, LoadBalancing::default()));
         http.set_client(&client);

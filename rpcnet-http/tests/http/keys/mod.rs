@@ -6,7 +6,7 @@ mod retry_age;
 
 use std::time::Duration;
 
-use rpcnet::{Server, schema::Schema};
+use rpcnet::Server;
 use rpcnet_cluster::ClusterMembership;
 use rpcnet_http::{HttpExt, HttpServer};
 use serde_json::json;
@@ -20,13 +20,11 @@ const RETRY: &str = "Rpcnet-Retry-Age-Ms: 0";
 #[tokio::test]
 async fn a_key_is_paid_once_at_all_workers_and_gateways() {
     let mut cluster = TestCluster::default();
-    let described = HttpServer::builder().forwarded_services(Schema::of::<BankClient>());
-    let only_local = HttpServer::builder().forwarded_services(Schema::default());
     let ports = [
         cluster.worker(HttpServer::builder(), Server::builder()).await.http,
-        cluster.worker(only_local, Server::builder()).await.http,
+        cluster.worker(HttpServer::builder(), Server::builder()).await.http,
         cluster.gateway(HttpServer::builder()).await,
-        cluster.gateway(described).await,
+        cluster.gateway(HttpServer::builder()).await,
     ];
 
     for key in 0..KEY_COUNT {
@@ -187,7 +185,7 @@ async fn an_error_that_was_not_executed_does_not_hide_an_earlier_attempt() {
         cluster.worker(HttpServer::builder(), Server::builder()).await,
         cluster.worker(HttpServer::builder(), Server::builder()).await,
     ];
-    let gateway = cluster.gateway(HttpServer::builder().forwarded_services(Schema::of::<BankClient>())).await;
+    let gateway = cluster.gateway(HttpServer::builder()).await;
 
     let kill = async {
         wait_until(|| cluster.payments() == 1).await;
@@ -212,7 +210,6 @@ async fn a_plain_method_accepts_a_key_but_no_marked_retry() {
     let mut cluster = TestCluster::default();
     let ports = [
         cluster.worker(HttpServer::builder(), Server::builder()).await.http,
-        cluster.gateway(HttpServer::builder().forwarded_services(Schema::of::<BankClient>())).await,
         cluster.gateway(HttpServer::builder()).await,
     ];
 
@@ -228,8 +225,8 @@ async fn a_plain_method_accepts_a_key_but_no_marked_retry() {
     }
     assert_eq!(cluster.payments(), ports.len());
 
-    for port in &ports[..2] {
-        post(port, "balance", &[KEY, RETRY], "{}").await.assert(200, "3");
+    for port in &ports {
+        post(port, "balance", &[KEY, RETRY], "{}").await.assert(200, "2");
     }
 }
 

@@ -3,6 +3,7 @@
 use rpcnet::{
     CallOptions, Channel, Identity, Metadata, Reason, Server, ServerBuilder,
     layer::AuthorizeLayer,
+    schema::Schema,
     transport::tls::{Tls, development::CertificateAuthority},
     workspace::{HttpCaller, KeyRoute},
 };
@@ -71,7 +72,7 @@ async fn the_uuid_of_a_named_client_is_another_request_than_its_rpc_call() {
 #[tokio::test]
 async fn access_rules_and_the_handler_see_the_http_client() {
     let mut cluster = TestCluster::default();
-    let only_ann = || Server::builder().allow("Bank/pay", ["ann"]);
+    let only_ann = || Server::builder().allow("Bank/*", ["ann"]);
     let first = cluster.worker(with_tokens(), only_ann()).await;
     cluster.worker(with_tokens(), only_ann()).await;
     first.http.set_client(&first.client.with(with_metadata("role", "admin")));
@@ -88,7 +89,7 @@ async fn access_rules_and_the_handler_see_the_http_client() {
 #[tokio::test]
 async fn an_http_client_does_not_get_the_certificate_of_the_node() {
     let tls = mutual_tls(&CertificateAuthority::new().unwrap(), "bank");
-    let server = || Server::builder().transport(tls.clone()).allow("Bank/pay", ["spiffe://prod/bank", "ann"]);
+    let server = || Server::builder().transport(tls.clone()).allow("Bank/*", ["spiffe://prod/bank", "ann"]);
     let mut cluster = TestCluster::default();
     cluster.tls = Some(tls.clone());
     let first = cluster.worker(with_tokens().allow_anonymous(), server()).await;
@@ -160,7 +161,12 @@ async fn the_calls_of_a_handler_do_not_inherit_the_mark() {
         Channel::builder(bank.rpc).transport(tls).connect_lazy(),
     )));
     let http = with_ann().bind(ANY_PORT).await.unwrap();
-    let server = Server::builder().service(shop).http(&http).bind(ANY_PORT).await.unwrap();
+    let server = crate::test_server::with_records(Server::builder())
+        .service(shop)
+        .http(&http)
+        .bind(ANY_PORT)
+        .await
+        .unwrap();
     let handle = server.handle();
     tokio::spawn(server.serve());
     wait_until(|| handle.is_serving()).await;
@@ -173,7 +179,7 @@ async fn the_calls_of_a_handler_do_not_inherit_the_mark() {
 async fn the_metadata_of_a_gateway_does_not_replace_the_http_client() {
     let mut cluster = TestCluster::default();
     let worker = cluster.worker(with_tokens(), Server::builder()).await;
-    let gateway = with_tokens().bind(ANY_PORT).await.unwrap();
+    let gateway = with_tokens().forwarded_services(Schema::of::<BankClient>()).bind(ANY_PORT).await.unwrap();
     gateway.set_client(&worker.client.with(with_metadata(HttpCaller::METADATA_NAME, "gateway bob")));
 
     assert_separate_records(&cluster, &[&worker.http, &gateway]).await;
@@ -238,7 +244,7 @@ async fn a_layer_of_the_workers_can_authenticate_the_http_client() {
 async fn a_gateway_with_a_token_needs_the_trust_of_the_workers() {
     let mut cluster = TestCluster::default();
     let worker = cluster.worker(with_tokens(), with_token_layer()).await;
-    let gateway = with_tokens().bind(ANY_PORT).await.unwrap();
+    let gateway = with_tokens().forwarded_services(Schema::of::<BankClient>()).bind(ANY_PORT).await.unwrap();
 
     gateway.set_client(&worker.client.with(with_metadata("authorization", "Bearer g")));
     assert_separate_records(&cluster, &[&worker.http, &gateway]).await;

@@ -12,7 +12,7 @@ use super::*;
 
 /// Serves, and returns a channel whose calls have the rights of an operator.
 pub(super) fn serve(mut server: Server) -> Channel {
-    for methods in ["rpcnet/*", "rpcnet/change_request"] {
+    for methods in ["*", "rpcnet/*", "rpcnet/change_request"] {
         server.allow(methods, ["*"]).unwrap();
     }
     server.worker_settings().anonymous_calls = AnonymousCalls::Accepted;

@@ -50,7 +50,8 @@ async fn records_of_90640fc8_are_replayed_also_in_a_namespace_after_a_failover()
 
     assert_replays(&postgres, "rpcnet_shop", &format!("{}&namespace=shop", postgres.url())).await;
 
-    // The timeline and the name of the cluster stay, and the server replaces the window of the generator.
+    // The timeline and the name of the cluster stay, and the server adds its owner and replaces the window of the generator.
+    let versions = versions.replace("\nrecords|", "\nowner orders|0\nrecords|");
     let window = PostgresSettings::default().window.as_millis();
     assert_eq!(read_versions(), versions.replace("window 3153600000000", &format!("window {window}")));
 }

@@ -60,6 +60,7 @@ impl ChannelBuilder {
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
             is_keyed_only: false,
             skips_starting: false,
+            cluster_name: None,
             compression: cfg!(feature = "lz4"),
             is_in_background: false,
             stream_waiters: None,
@@ -88,6 +89,22 @@ impl ChannelBuilder {
     /// Replaces a [`transport`](Self::transport) that was set before.
     pub fn allow_plaintext(self) -> Self {
         self.transport(SystemTransport::plaintext())
+    }
+
+    /// Sends no call to a server that [announces](crate::ServerBuilder::cluster_name) another cluster. Default: no name, so the
+    /// channel calls any server.
+    ///
+    /// The channel checks each new connection, and fails with [`CloseReason::OtherCluster`](crate::CloseReason::OtherCluster). It
+    /// accepts a server that announces no name.
+    pub fn cluster_name(self, name: impl Into<String>) -> Self {
+        self.optional_cluster_name(Some(&name.into()))
+    }
+
+    /// Like [`cluster_name`](Self::cluster_name), for `rpcnet-cluster` and the command `rpcnet`.
+    #[doc(hidden)]
+    pub fn optional_cluster_name(mut self, name: Option<&str>) -> Self {
+        self.connector.cluster_name = name.map(Arc::from);
+        self
     }
 
     /// Limits the time to open a connection, including its handshakes. Default: 3 s

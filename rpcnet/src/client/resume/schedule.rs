@@ -167,6 +167,8 @@ fn is_connection_rejected(status: &Status) -> bool {
         Some(ConnectError::Dial { cause, .. }) => {
             matches!(cause.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidData)
         }
+        // The address has passed to another cluster, so the server is gone, as with a closed port.
+        Some(error) if error.is_other_cluster() => false,
         // In TLS 1.3, the rejection of a client's certificate arrives after the dial.
         Some(ConnectError::Handshake { reason, .. }) => {
             !matches!(reason, CloseReason::PeerClosed | CloseReason::HandshakeTimeout | CloseReason::Starting)

@@ -232,39 +232,6 @@ impl Graph {
             .map(|field| (field.name, self.slots[field.slot].is_omitted))
     }
 
-    /// Returns the fields of all structs and the variants of all enums.
-    pub(crate) fn all_members(&self) -> impl Iterator<Item = Member> {
-        self.nodes.iter().flat_map(|node| self.members(node))
-    }
-
-    /// Returns whether a field is required, and lies neither in an optional field nor in a variant. The path starts at the first type
-    /// with one of these names, or else at the root.
-    pub(crate) fn is_required_in(&self, type_names: &[&str], field: SlotId) -> bool {
-        let has_name = |node: &Node| node.hint.type_key().is_some_and(|key| type_names.contains(&key.name));
-        let is_optional =
-            |slot: &SlotId| self.slots[*slot].is_required == Some(false) || self.is_variant(*slot);
-
-        let path = self.path_to(field);
-        let start = path.iter().position(|slot| self.nodes_in(*slot).any(has_name)).unwrap_or(0);
-        self.slots[field].is_required == Some(true) && !path.iter().skip(start + 1).any(is_optional)
-    }
-
-    /// Returns a kind that stays the same if a number gets more bits, or a value becomes optional.
-    pub(crate) fn kind_in_json(&self, slot: SlotId) -> Option<&'static str> {
-        let node = self.inner_node(slot)?;
-        let node = if node.hint == Hint::Option { self.inner_node(node.children.start)? } else { node };
-
-        match node.hint {
-            Hint::Scalar(Scalar::Unit) | Hint::NoContent => Some("unit"),
-            Hint::Scalar(Scalar::Bool) => Some("bool"),
-            Hint::Scalar(Scalar::Char | Scalar::String) | Hint::Enum(..) => Some("text"),
-            Hint::Scalar(Scalar::Bytes) | Hint::List | Hint::Tuple(..) => Some("list"),
-            Hint::Scalar(_) => Some("number"),
-            Hint::Map | Hint::Struct(..) => Some("object"),
-            _ => None,
-        }
-    }
-
     /// Describes the type. Two types with the same description have the same bytes in bincode, and the same names of fields and
     /// variants. The names of types are left out.
     pub(crate) fn describe(&self) -> String {

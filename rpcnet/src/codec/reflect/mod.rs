@@ -101,16 +101,11 @@ impl Trace {
         Self::new(traced, false)
     }
 
-    /// Traces the form that a type has in JSON. Also finds out which fields it requires, and whether it accepts unknown names.
-    pub(crate) fn without_guesses(traced: Traceable) -> Self {
+    /// Traces the form that a type has in JSON. Also finds out which fields it requires and whether it accepts unknown names, and
+    /// reaches the parts behind a value that the type rejects.
+    pub(crate) fn human_readable(traced: Traceable) -> Self {
         let mut trace = Self::new(traced, true);
         trace.probe_all();
-        trace
-    }
-
-    /// Like [`without_guesses`](Self::without_guesses), and also reaches the parts behind a value that the type rejects.
-    pub(crate) fn human_readable(traced: Traceable) -> Self {
-        let mut trace = Self::without_guesses(traced);
 
         // Guesses come last, because a panic ends the trace. `binary` has none: they would change the fingerprints of methods.
         let mut tried = BTreeSet::new();

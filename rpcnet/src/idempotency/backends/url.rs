@@ -55,6 +55,16 @@ impl<'a> StoreUrl<'a> {
         value
     }
 
+    /// Removes the parameter `owner`, and returns the name of its cluster.
+    pub fn take_owner(&mut self) -> Result<Option<String>, String> {
+        match self.take("owner") {
+            Some(name) if name.is_empty() => {
+                Err("the parameter `owner` of the URL is empty: set it to the name of a cluster".to_owned())
+            }
+            owner => Ok(owner),
+        }
+    }
+
     /// Sets a duration. A number without a unit counts as seconds, as in the URLs of other clients.
     pub fn set_duration(&mut self, name: &'static str, setting: &mut Duration) -> Result<(), String> {
         self.set(name, setting, "a duration, such as `500ms`, `3s` or `1h`", parse_duration)
@@ -86,6 +96,7 @@ impl<'a> StoreUrl<'a> {
     pub fn set_limits(&mut self, limits: &mut CacheLimits) -> Result<(), String> {
         // Elsewhere, 0 often means "no limit". Here it would keep no record.
         let positive = |text: &str| parse_duration(text).filter(|window| !window.is_zero());
+        limits.is_window_chosen |= self.get("window").is_some();
         self.set("window", &mut limits.window, "a duration above 0, such as `5min` or `1h`", positive)?;
 
         self.set_number("entries_max", &mut limits.entries_max)?;
@@ -235,6 +246,7 @@ mod tests {
             response_bytes_max: 3,
             caller_percent: 4,
             when_full: WhenFull::BestEffort,
+            is_window_chosen: true,
         };
         assert_eq!(limits, expected);
         assert_eq!(url.with_base(url.base()), "x://h?pass=a%26b#insecure");

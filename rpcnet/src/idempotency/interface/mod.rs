@@ -5,6 +5,7 @@ mod claimed_record;
 mod durable_store;
 mod journal_store;
 mod open_request;
+mod ownership;
 mod record_store;
 mod request_rows;
 
@@ -16,6 +17,7 @@ pub use self::{
     durable_store::{DURABLE_RESULT_KEPT_MIN, DurableStore},
     journal_store::{JournalEntry, JournalStore},
     open_request::{Demand, DurableRequest, EndedRequest, Lane, NextRun, OpenRequest, RunHistory, Stop},
+    ownership::Ownership,
     record_store::RecordStore,
     request_rows::{ListPosition, OVERDUE_AFTER, OpenSummary, RequestQuery, RequestRow},
 };

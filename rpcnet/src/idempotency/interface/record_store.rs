@@ -6,8 +6,12 @@ use super::{
     claim::{Claim, ClaimResult, RecordState},
     durable_store::DurableStore,
     journal_store::JournalStore,
+    ownership::Ownership,
 };
-use crate::idempotency::values::{KeyedCallStats, RecordId, RequestOutcome, StoreFuture};
+use crate::{
+    base::MissingSetting,
+    idempotency::values::{KeyedCallStats, RecordId, RequestOutcome, StoreFuture},
+};
 
 /// Long enough for a restart of a database, and short enough to return the response within the default deadline.
 pub(crate) const FINISH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
@@ -114,11 +118,16 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Records the name of the cluster that uses the store, and returns the previous one. For `rpcnet-app`.
+    /// Returns the settings that the store lacks to keep the records of a deployed server.
     #[doc(hidden)]
-    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
-        let _ = name;
-        Box::pin(std::future::ready(Ok(None)))
+    fn missing_settings(&self) -> Vec<MissingSetting> {
+        Vec::new()
+    }
+
+    /// Returns the owner of a store that several clusters can reach.
+    #[doc(hidden)]
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        None
     }
 
     /// Returns the size and age of the records for [`Server::keyed_gauge`](crate::Server::keyed_gauge). The default is
@@ -205,8 +214,12 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
         (**self).committed_outcome(record, fence)
     }
 
-    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
-        (**self).replace_cluster_name(name)
+    fn missing_settings(&self) -> Vec<MissingSetting> {
+        (**self).missing_settings()
+    }
+
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        (**self).ownership()
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {

@@ -29,4 +29,4 @@ pub(crate) use self::{
     statuses::{LostClaim, StillOpen},
     unfinished::Unfinished,
 };
-pub use self::{monitor::KeyedCallMonitor, records::announce_cluster_worker, store_health::StoreHealth};
+pub use self::{monitor::KeyedCallMonitor, store_health::StoreHealth};

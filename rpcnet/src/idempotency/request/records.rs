@@ -2,10 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -41,14 +38,6 @@ const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(250);
 #[cfg(feature = "tower")]
 const REJECTION_READS_MAX: usize = 2;
 
-/// Whether other nodes of a cluster send calls to this process.
-static IS_CLUSTER_WORKER: AtomicBool = AtomicBool::new(false);
-
-/// Notifies the servers of this process that other nodes of a cluster send calls to them.
-pub fn announce_cluster_worker() {
-    IS_CLUSTER_WORKER.store(true, Ordering::Relaxed);
-}
-
 /// The records of a server's keyed calls, in memory or in a store.
 #[derive(Debug)]
 pub(crate) struct Records {
@@ -66,7 +55,6 @@ pub(crate) struct Records {
     secret: HashSecret,
     pub(crate) limits: CacheLimits,
     pub(crate) started_at: Instant,
-    has_warned: AtomicBool,
     forecast: Mutex<RoomForecast>,
     #[cfg(feature = "tower")]
     rejection_reads: Arc<tokio::sync::Semaphore>,
@@ -79,8 +67,6 @@ pub(super) struct RecordsState {
     pub(super) running_with_store: HashMap<RecordId, Fingerprints>,
     /// The requests of `running_with_store` that wait for the lease of another process.
     pub(super) waiting_for_lease: HashSet<RecordId>,
-    /// The end of the last request that has left a record.
-    last_recorded_at: Option<Instant>,
     /// The callers that wait for a running request. It is mostly empty, and a hash map would still hash each id under the lock.
     waiters: BTreeMap<RecordId, Vec<oneshot::Sender<AttachedResult>>>,
 }
@@ -91,7 +77,6 @@ impl Records {
             table: RecordTable::new(limits, now),
             running_with_store: HashMap::new(),
             waiting_for_lease: HashSet::new(),
-            last_recorded_at: None,
             waiters: BTreeMap::new(),
         };
         let (state, attached_call_ended) = (Mutex::new(state), Arc::default());
@@ -108,7 +93,6 @@ impl Records {
             forecast: Mutex::default(),
             #[cfg(feature = "tower")]
             rejection_reads: Arc::new(tokio::sync::Semaphore::new(REJECTION_READS_MAX)),
-            has_warned: AtomicBool::new(false),
         })
     }
 
@@ -144,22 +128,6 @@ impl Records {
         self.store.as_ref().map_or(self.secret, |store| HashSecret::from_store(store.secret()))
     }
 
-    /// Logs a warning, once per server, if a worker of a cluster keeps the records of keyed calls in memory.
-    pub(crate) fn warn_if_not_shared(&self, method: &str) {
-        if self.store.is_none()
-            && IS_CLUSTER_WORKER.load(Ordering::Relaxed)
-            && !self.has_warned.load(Ordering::Relaxed)
-            && !self.has_warned.swap(true, Ordering::Relaxed)
-        {
-            tracing::warn!(
-                method,
-                "this worker records keyed calls only in memory: if another client repeats a request id after this worker has \
-                 stopped, the call can run twice; use a store that all workers share (`ServerBuilder::store`); \
-                 `RPCNET_REPLAY_UNTIL_EXPIRY` covers deployments, but no crash, and does not save open requests with steps"
-            );
-        }
-    }
-
     /// Returns the id of the records. Servers that share a store have the same id, also after a restart.
     pub(crate) fn records_id(&self) -> Uuid {
         self.secret().records_id()
@@ -170,18 +138,6 @@ impl Records {
             Some(store) => store.stats(),
             None => Some(self.state.lock().table.stats(now)),
         }
-    }
-
-    /// Returns the time until the records of all ended requests have expired. A store can also have those of an earlier process.
-    pub(crate) fn time_until_expiry(&self, now: Instant) -> Duration {
-        let stats = self.stats(now);
-        if stats.is_some_and(|stats| stats.entries == 0) {
-            return Duration::ZERO;
-        }
-
-        let limits = stats.and_then(|stats| stats.limits()).unwrap_or(self.limits);
-        let recorded_at = self.state.lock().last_recorded_at.unwrap_or(self.started_at);
-        limits.window.saturating_sub(now.saturating_duration_since(recorded_at))
     }
 
     /// Logs each limit that the recent calls will reach.
@@ -357,10 +313,6 @@ impl Records {
         result: &AttachedResult,
     ) {
         let mut state = self.state.lock();
-        if outcome != RequestOutcome::NotExecuted {
-            state.last_recorded_at = Some(now);
-        }
-
         if self.store.is_some() {
             state.running_with_store.remove(&record);
             state.waiting_for_lease.remove(&record);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::journal::{CallId, CallIndex, CallKind, Journal};
-use crate::{base::Status, descriptor::TypeArguments};
+use crate::base::Status;
 
 const UNREPEATABLE: &str = "a step can call one keyed method, and methods with `read` or `idempotent`";
 
@@ -51,7 +51,6 @@ pub(super) struct MadeCalls {
 struct KeyedCall {
     id: CallId,
     given_id: Option<Uuid>,
-    types: Option<&'static TypeArguments>,
     /// Its place in the journal. `None` if the journal has refused it.
     index: Option<CallIndex>,
     /// Whether another call of the function may have come first in an earlier run.
@@ -73,18 +72,11 @@ pub(super) enum Handling {
 
 impl MadeCalls {
     /// `id` is `None` if the method is neither keyed nor idempotent. `given_id` is the request id, unless the client has generated it.
-    /// `id` lacks the `types` of a generic service, because a deployment can rename them.
-    pub(super) fn add(
-        &mut self,
-        step: StepKind,
-        id: Option<CallId>,
-        given_id: Option<Uuid>,
-        types: Option<&'static TypeArguments>,
-    ) -> Handling {
+    pub(super) fn add(&mut self, step: StepKind, id: Option<CallId>, given_id: Option<Uuid>) -> Handling {
         self.has_call = true;
 
         match (id, step) {
-            (Some(id), _) if id.kind == CallKind::Keyed => self.add_keyed(step, id, given_id, types),
+            (Some(id), _) if id.kind == CallKind::Keyed => self.add_keyed(step, id, given_id),
             (_, StepKind::Value) => Handling::PassThrough,
             (Some(id), _) => Handling::Record(id),
             (None, StepKind::Future) => Handling::PassThrough,
@@ -92,15 +84,9 @@ impl MadeCalls {
         }
     }
 
-    fn add_keyed(
-        &mut self,
-        step: StepKind,
-        id: CallId,
-        given_id: Option<Uuid>,
-        types: Option<&'static TypeArguments>,
-    ) -> Handling {
+    fn add_keyed(&mut self, step: StepKind, id: CallId, given_id: Option<Uuid>) -> Handling {
         let Some(first) = self.keyed_call else {
-            self.keyed_call = Some(KeyedCall { id, given_id, types, index: None, may_be_reordered: false });
+            self.keyed_call = Some(KeyedCall { id, given_id, index: None, may_be_reordered: false });
             self.lacks_keyed_response = true;
             return Handling::Record(id);
         };
@@ -109,8 +95,7 @@ impl MadeCalls {
         }
 
         // The future retries its call. Outside of the step, its server would look for another record, and run it again.
-        let is_same_method = first.id.method == id.method && first.types == types;
-        let has_same_id = is_same_method && given_id.is_some() && first.given_id == given_id;
+        let has_same_id = first.id.method == id.method && given_id.is_some() && first.given_id == given_id;
         if has_same_id && first.id == id && first.index.is_some() {
             return Handling::Record(id);
         }

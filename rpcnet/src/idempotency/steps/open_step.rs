@@ -209,7 +209,7 @@ impl OpenStep {
                 "makes a keyed call with another request id than its own; pass the id that its function gets",
             )
         } else {
-            self.calls.lock().add(self.kind, id, given_id, request.options.get_type_arguments())
+            self.calls.lock().add(self.kind, id, given_id)
         };
         let id = match handling {
             Handling::Record(id) => id,

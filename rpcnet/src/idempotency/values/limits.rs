@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+const WINDOW_DEFAULT: Duration = Duration::from_secs(300);
+
 /// The records that steps may add beyond the limits, per unfinished request. Retries keep the records of such requests, so their steps
 /// would never find room in the same store.
 const RESERVED_STEPS: usize = 8;
@@ -91,6 +93,8 @@ pub struct CacheLimits {
     pub caller_percent: u8,
     /// The behavior for new keyed calls when `entries_max` or the share of the caller is reached.
     pub when_full: WhenFull,
+    /// Distinguishes a window of 5 min that the user has chosen from the default.
+    pub(crate) is_window_chosen: bool,
 }
 
 /// The record that must expire or be removed before a new one has room.
@@ -110,12 +114,13 @@ pub(crate) enum OldestOf {
 impl Default for CacheLimits {
     fn default() -> Self {
         Self {
-            window: Duration::from_secs(300),
+            window: WINDOW_DEFAULT,
             entries_max: 1_000_000,
             bytes_max: 64 << 20,
             response_bytes_max: 1 << 20,
             caller_percent: Self::CALLER_PERCENT_AUTOMATIC,
             when_full: WhenFull::Strict,
+            is_window_chosen: false,
         }
     }
 }
@@ -124,6 +129,16 @@ impl CacheLimits {
     /// The default of [`caller_percent`](Self::caller_percent): a caller may use 80 % of the records that the other callers leave,
     /// and all free bytes.
     pub const CALLER_PERCENT_AUTOMATIC: u8 = u8::MAX;
+
+    /// Returns the default limits with this [`window`](Self::window).
+    pub fn with_window(window: Duration) -> Self {
+        Self { window, is_window_chosen: true, ..Self::default() }
+    }
+
+    /// Returns whether the user has chosen the window. A deployed server needs that, because no default is safe.
+    pub(crate) fn has_stated_window(&self) -> bool {
+        self.is_window_chosen || self.window != WINDOW_DEFAULT
+    }
 
     pub(crate) fn has_fixed_shares(&self) -> bool {
         self.caller_percent != Self::CALLER_PERCENT_AUTOMATIC

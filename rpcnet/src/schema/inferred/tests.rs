@@ -29,7 +29,14 @@ messages! {
     }
 }
 
-#[rpc_trait(crate = crate)]
+/// The type arguments are versions of one type, so they share the name of their service.
+trait Version {
+    const SERVICE: &'static str = "Orders";
+}
+
+impl<T> Version for T {}
+
+#[rpc_trait(crate = crate, name = T::SERVICE)]
 trait Orders<T> {
     async fn upload(&self, items: Streaming<T>) -> Result<(), ()>;
 }

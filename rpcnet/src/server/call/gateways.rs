@@ -73,6 +73,15 @@ pub(crate) struct TrustedGateways {
 }
 
 impl TrustedGateways {
+    /// Returns the workers of the cluster, and the gateways that may name other callers.
+    pub(crate) fn nodes(&self) -> Vec<IdentityPattern> {
+        let mut nodes = self.patterns.clone();
+        nodes.extend(self.on_behalf.iter().flatten().cloned());
+        nodes.extend(self.workers.iter().flat_map(|workers| workers.certificates.clone()));
+        nodes.extend(self.own_identity.clone().map(IdentityPattern::exact));
+        nodes
+    }
+
     /// Returns the peer of a call that names another caller than the client of its connection.
     #[inline]
     pub(crate) fn take_caller(

@@ -106,11 +106,12 @@ impl RequestDispatcher {
         let connections = OpenConnections::new(settings.total_connections_max());
         let gateways = Arc::new(settings.gateways);
 
-        router.resolve_access_rules(gateways.on_behalf.as_deref().unwrap_or_default());
+        router.resolve_access_rules(gateways.on_behalf.as_deref().unwrap_or_default(), &gateways.nodes());
         router.pass_worker_to_routes();
         settings.method_limits.apply(&router, &admission);
 
         let methods = router.method_versions().with_full_protocol(true).with_on_behalf(true);
+        let methods = methods.with_cluster(settings.cluster_name.as_deref());
 
         let store = settings.store.or_else(|| development_store(&router, settings.cache, started_at));
         let cache = IdempotencyCache::new(settings.cache, store, started_at);

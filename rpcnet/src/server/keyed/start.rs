@@ -45,9 +45,6 @@ pub(crate) fn start(
     let key = name.key();
 
     calls.mark_used();
-    if !request.context.is_in_process() {
-        records.warn_if_not_shared(&route.name);
-    }
 
     // A stored response can be replayed by a server of another version, which could not convert it from bincode.
     if records.has_store() {

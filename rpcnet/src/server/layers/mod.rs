@@ -3,6 +3,7 @@
 //! A layer sees a `server_request`, and wraps a `router_service`. If it rejects a `keyed` call or one of the `queries` of a handover,
 //! the `trail` of that call has what the server still needs for its reply.
 
+mod authorize;
 mod expiry;
 mod keyed;
 mod layered_call;
@@ -15,8 +16,12 @@ mod trail;
 use std::sync::Arc;
 
 pub(crate) use self::stack::{LayerStack, Layers, hides_messages};
+pub use self::{
+    authorize::{Authorize, AuthorizeLayer},
+    router_service::RouterService,
+    server_request::ServerRequest,
+};
 use self::{layered_call::LayeredCall, server_request::Pass};
-pub use self::{router_service::RouterService, server_request::ServerRequest};
 use super::{
     keyed::handover::check_stays,
     routing::{

@@ -41,9 +41,6 @@ use crate::{
 /// shutdown and close the connections themselves.
 const IDLE_CLOSE_DELAY: Duration = Duration::from_millis(500);
 
-/// The part of a grace period that stays free for the last replays, so that none is aborted.
-const CLOSING_TIME: Duration = Duration::from_secs(1);
-
 /// The maximum number of connections that are being closed to make room for others, in addition to `connections_max`.
 const RETIRING_CONNECTIONS_MAX: usize = 1024;
 
@@ -62,7 +59,6 @@ pub(crate) struct AcceptLoop {
     dispatcher: Arc<RequestDispatcher>,
     shutdown_timeout: Duration,
     replay_during_shutdown: Option<bool>,
-    replay_until_expiry: bool,
     tasks: JoinSet<()>,
     connections: BTreeMap<Id, ConnectionHandle>,
     /// The connections that count towards the limits: all except those that are being closed to make room for others.
@@ -71,13 +67,7 @@ pub(crate) struct AcceptLoop {
 
 impl AcceptLoop {
     pub(crate) fn new(listener: Box<dyn Listener>, router: Router, settings: ServerSettings) -> Self {
-        let ServerSettings {
-            connections_max,
-            shutdown_timeout,
-            replay_during_shutdown,
-            replay_until_expiry,
-            ..
-        } = settings;
+        let ServerSettings { connections_max, shutdown_timeout, replay_during_shutdown, .. } = settings;
         let table = ConnectionTable::new(connections_max).with_total(settings.total_connections_max());
         let dispatcher = RequestDispatcher::new(router, settings, Instant::now().into_std());
         let (tasks, connections) = (JoinSet::new(), BTreeMap::new());
@@ -87,7 +77,6 @@ impl AcceptLoop {
             dispatcher,
             shutdown_timeout,
             replay_during_shutdown,
-            replay_until_expiry,
             tasks,
             connections,
             table,
@@ -273,22 +262,17 @@ impl AcceptLoop {
 
         // The address is released as early as possible, because another server may wait for it.
         let replays = self.replay_during_shutdown.unwrap_or_else(|| signal.is_worker());
-        let outlasts_records = self.replay_until_expiry && !self.dispatcher.keyed.cache.records.is_shared();
-        if !(outlasts_records || replays && self.dispatcher.keyed.has_exclusive_records()) {
+        if !(replays && self.dispatcher.keyed.has_exclusive_records()) {
             self.stop_listening();
         }
         self.connections.values().for_each(ConnectionHandle::drain);
 
-        let started_at = Instant::now();
         let finish = async {
             self.finish_connections(signal).await;
             self.accept_until(signal.local_calls_finished(), signal).await;
             // These calls continue without their connection. Their clients may connect again to get the result.
             let dispatcher = Arc::clone(&self.dispatcher);
             self.accept_until(dispatcher.detached.join(), signal).await;
-            if outlasts_records {
-                self.replay_records(grace.saturating_sub(started_at.elapsed()), signal).await;
-            }
 
             self.stop_listening();
             self.close_replay_connections().await;
@@ -315,26 +299,6 @@ impl AcceptLoop {
         self.connections.values().for_each(ConnectionHandle::close);
         self.join_connections().await;
         DrainReport { calls_aborted }
-    }
-
-    /// Answers repeats and queries until the newest record has expired, or until `time_left` is almost over.
-    async fn replay_records(&mut self, time_left: Duration, signal: &ShutdownSignal) {
-        let needed = self.dispatcher.keyed.cache.records.time_until_expiry(Instant::now().into_std());
-        let available = time_left.saturating_sub(CLOSING_TIME);
-
-        if needed > available {
-            tracing::warn!(
-                "the shutdown ends before the records of keyed calls expire, and their repeats can then run twice: add {} s to its \
-                 time (`RPCNET_DRAIN_SECONDS`), or use a shared store",
-                (needed - available).as_secs().saturating_add(1)
-            );
-        } else if !needed.is_zero() {
-            tracing::info!(
-                seconds = needed.as_secs(),
-                "answering repeats of keyed calls until their records expire"
-            );
-        }
-        self.accept_until(tokio::time::sleep(needed.min(available)), signal).await;
     }
 
     /// Waits until the current connections have ended. Connections that are accepted in the meantime only get recorded results, and

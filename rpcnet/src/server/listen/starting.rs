@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -41,6 +41,8 @@ struct Port {
     waiting: JoinSet<Option<AcceptedConnection>>,
     connections_max: usize,
     limits: Limits,
+    /// The hello for clients that do not wait.
+    reply: Bytes,
 }
 
 impl StartingListener {
@@ -51,6 +53,7 @@ impl StartingListener {
             waiting: JoinSet::new(),
             connections_max: settings.total_connections_max(),
             limits: settings.limits,
+            reply: Hello::starting_reply(&settings.limits, settings.cluster_name.as_deref()),
         }));
 
         let mut task = JoinSet::new();
@@ -99,7 +102,9 @@ impl Port {
             return Poll::Pending;
         }
 
-        let spawn = |accepted| _ = self.waiting.spawn(hold(accepted, starting.subscribe(), self.limits));
+        let spawn = |accepted| {
+            self.waiting.spawn(hold(accepted, starting.subscribe(), self.limits, self.reply.clone()));
+        };
         self.listener.poll_accept(cx).map_ok(spawn).map(Some)
     }
 }
@@ -109,6 +114,7 @@ async fn hold(
     mut accepted: AcceptedConnection,
     mut starting: watch::Receiver<()>,
     limits: Limits,
+    reply: Bytes,
 ) -> Option<AcceptedConnection> {
     let needs_reply = tokio::select! {
         biased;
@@ -117,9 +123,6 @@ async fn hold(
     };
 
     if needs_reply {
-        let mut reply = BytesMut::new();
-        Hello { starting: true, ..Hello::new(&limits, None) }.encode(&Default::default(), &mut reply);
-
         // Some transports discard unsent data with their stream, so the client closes first.
         let send = async {
             accepted.stream.write_all(&reply).await?;

@@ -6,7 +6,6 @@ use super::acceptor::LocalCalls;
 use crate::{
     base::{Status, watch},
     call::{DrainNotice, GracePeriod, Request, Response},
-    descriptor::TypeMatch,
     server::dispatcher::RequestDispatcher,
     transport::{Identity, Peer},
 };
@@ -58,12 +57,6 @@ impl Drop for OwnPort {
 }
 
 impl OwnCalls {
-    /// Compares the type arguments of a call with those of this server.
-    pub fn compare_types(&self, request: &Request) -> TypeMatch {
-        let both = request.options.get_type_arguments().zip(self.0.dispatcher.upgrade());
-        both.map_or(TypeMatch::Same, |(types, dispatcher)| types.compare(&dispatcher.methods))
-    }
-
     /// Runs a call. The layers, the access rules and the limits of the server apply.
     pub async fn invoke(
         &self,

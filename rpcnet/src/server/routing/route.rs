@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    access::{self, AnonymousCalls},
+    access::{self, AnonymousCalls, MethodAccess},
     handler::Handler,
 };
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     call::MethodName,
     descriptor::{Idempotency, MethodLayout},
     telemetry::errors::MethodErrors,
-    transport::{Identity, IdentityPattern},
+    transport::Identity,
 };
 
 /// One method of a server.
@@ -40,11 +40,8 @@ pub(crate) struct Route {
     pub(crate) errors: Arc<MethodErrors>,
     /// Set when the server starts to serve, unless the calls of the method never wait.
     pub(crate) admission_index: OnceLock<usize>,
-    /// Set when the server starts to serve. `None` inside means that no access rule matches: every client that can connect may
-    /// call the method.
-    pub(super) allowed_callers: OnceLock<Option<Vec<IdentityPattern>>>,
-    /// Set together with `allowed_callers`.
-    pub(super) anonymous_calls: OnceLock<AnonymousCalls>,
+    /// Set when the server starts to serve.
+    pub(super) access: OnceLock<MethodAccess>,
     /// The number of calls that the access rules have rejected.
     denied_calls: AtomicU64,
     /// Selects those for the log.
@@ -85,8 +82,7 @@ impl Route {
             method: None,
             handler,
             admission_index: OnceLock::new(),
-            allowed_callers: OnceLock::new(),
-            anonymous_calls: OnceLock::new(),
+            access: OnceLock::new(),
             denied_calls: AtomicU64::new(0),
             denied_callers: Mutex::default(),
             open_streams: AtomicUsize::new(0),
@@ -123,12 +119,7 @@ impl Route {
 
     /// An anonymous caller passes if the setting of the server is one of `passing`.
     fn check_rules(&self, caller: Option<&Identity>, passing: &[AnonymousCalls]) -> Result<(), Status> {
-        let Some(Some(allowed)) = self.allowed_callers.get() else { return Ok(()) };
-
-        if caller.is_none() && self.anonymous_calls.get().is_some_and(|setting| passing.contains(setting)) {
-            return Ok(());
-        }
-        access::check_access(allowed, caller, &self.name)
+        self.access.get().map_or(Ok(()), |access| access.check(&self.name, caller, passing))
     }
 
     /// Counts a call that an access rule has rejected, and logs a few of them.
@@ -136,7 +127,7 @@ impl Route {
     fn record_denied_call(&self, caller: Option<&Identity>) {
         let count = self.denied_calls.fetch_add(1, Ordering::Relaxed) + 1;
         let due = self.denied_callers.lock().add_kind(Instant::now().into_std(), caller.cloned());
-        if let (Some(due), Some(Some(allowed))) = (due, self.allowed_callers.get()) {
+        if let (Some(due), Some(allowed)) = (due, self.access.get()) {
             access::log_denied_call(allowed, caller, &self.name, count, due.suppressed);
         }
     }

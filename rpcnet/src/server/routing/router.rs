@@ -9,23 +9,19 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    access::{AccessRule, AccessRules, AnonymousCalls, MethodPattern},
+    access::{self, AccessRule, AccessRules, MethodPattern},
     handler::{Handler, untyped_handler},
     route::Route,
     service::{Routes, Service},
 };
 use crate::{
-    base::{
-        Executed, MethodId, Reason,
-        Sentence::{CallableMethods, NoMethods},
-        Status,
-    },
+    base::{Executed, MethodId, Reason, Sentence::CallableMethods, Status},
     call::MethodName,
-    descriptor::{Fact, ServiceDescriptor, TypeArguments},
+    descriptor::{Fact, ServiceDescriptor},
     schema::{Schema, ServiceLayout, route_keys::warn_about_route_keys},
-    server::bind_error::DuplicateMethod,
+    server::bind_error::{BindError, DuplicateMethod},
     telemetry::errors::MethodErrors,
-    transport::{Identity, IdentityPattern},
+    transport::{Identity, IdentityPattern, InvalidIdentityPattern},
     wire::MethodVersions,
 };
 
@@ -134,10 +130,6 @@ impl Router {
 
         let mut facts = Vec::from_iter(self.service_names().iter().map(|service| Fact::served(service)));
         facts.push(Fact::lists_services());
-        for (service, _) in self.services.lock().iter() {
-            let types = service.methods.first().and_then(|method| method.type_arguments);
-            facts.extend(types.into_iter().flat_map(TypeArguments::facts));
-        }
         MethodVersions::new(versions.chain(facts.into_iter().map(Fact::into_version)))
     }
 
@@ -149,17 +141,17 @@ impl Router {
         Ok(())
     }
 
-    /// Adds an access rule.
-    ///
-    /// # Errors
-    ///
-    /// Returns the names of all methods if the rule matches none of them: a misspelled rule would leave a method open.
-    pub(crate) fn allow(&mut self, rule: AccessRule) -> Result<(), String> {
-        if !self.methods.values().any(|route| rule.matches(&route.name)) {
-            return Err(list_names(self.methods.values()));
-        }
-        self.access_rules.add(rule);
-        Ok(())
+    /// See [`AccessRules::add`].
+    pub(crate) fn allow(
+        &mut self,
+        methods: &str,
+        rule: Result<AccessRule, InvalidIdentityPattern>,
+    ) -> Result<(), BindError> {
+        self.access_rules.add(methods, rule, &self.method_names())
+    }
+
+    pub(crate) fn method_names(&self) -> BTreeSet<String> {
+        self.methods.values().map(|route| route.name.to_string()).collect()
     }
 
     pub(crate) fn access_rules(&self) -> &AccessRules {
@@ -167,15 +159,11 @@ impl Router {
     }
 
     /// Determines the allowed callers of each method. Rules that are added later have no effect. The clients in `on_behalf` can
-    /// reach each method in the name of another one.
-    pub(crate) fn resolve_access_rules(&self, on_behalf: &[IdentityPattern]) {
-        let anonymous_calls = self.access_rules.anonymous_calls;
+    /// reach each method in the name of another one. `nodes` are the workers and gateways that the server trusts.
+    pub(crate) fn resolve_access_rules(&self, on_behalf: &[IdentityPattern], nodes: &[IdentityPattern]) {
         let callers = self.methods.values().map(|route| {
-            route.anonymous_calls.get_or_init(|| anonymous_calls);
-            let allowed =
-                route.allowed_callers.get_or_init(|| self.access_rules.allowed_callers(&route.name));
-            let clients = allowed.as_ref().map(|allowed| [allowed, on_behalf].concat());
-            (route.name.to_string(), clients.filter(|_| anonymous_calls != AnonymousCalls::Accepted))
+            let access = route.access.get_or_init(|| self.access_rules.access(&route.name, nodes));
+            (route.name.to_string(), access.required_callers().map(|allowed| [allowed, on_behalf].concat()))
         });
 
         let callers = callers.collect();
@@ -259,21 +247,9 @@ pub fn service_of(method_name: &str) -> Option<&str> {
     Some(service).filter(|service| !matches!(*service, "" | "rpcnet"))
 }
 
-/// The maximum number of method names in an error message. The list is meant for finding a misspelled name.
-const LISTED_NAMES_MAX: usize = 16;
-
 /// Formats the names of methods for error messages.
 pub(super) fn list_names<'a>(routes: impl Iterator<Item = &'a Arc<Route>>) -> String {
-    let mut names: Vec<&str> = routes.map(|route| &*route.name).collect();
-    names.sort_unstable();
-    names.dedup();
-    let more = names.len().saturating_sub(LISTED_NAMES_MAX);
-    names.truncate(LISTED_NAMES_MAX);
-    match (names.is_empty(), more) {
-        (true, _) => NoMethods.to_string(),
-        (false, 0) => names.join(", "),
-        (false, more) => format!("{} and {more} more", names.join(", ")),
-    }
+    access::list_names(routes.map(|route| &*route.name))
 }
 
 #[cfg(test)]
@@ -287,10 +263,10 @@ mod tests {
             router.add_untyped(name, untyped_handler(|bytes| async move { Ok(bytes) })).expect("a new name");
         }
         for (method, callers) in [("audit", &[][..]), ("refund", &["billing"])] {
-            let rule = AccessRule::new(method, callers.iter().copied()).expect("a valid identity");
-            router.allow(rule).expect("the method exists");
+            router.allow(method, AccessRule::new(method, callers.iter().copied())).expect("a valid rule");
         }
-        router.resolve_access_rules(&[]);
+        router.allow("list", Ok(AccessRule::for_anyone("list"))).expect("a valid rule");
+        router.resolve_access_rules(&[], &[]);
         let error = |caller: Option<&str>, has_layers| {
             let caller = caller.map(Identity::new);
             let id = MethodId::from_name("lits");

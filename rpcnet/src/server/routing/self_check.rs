@@ -1,14 +1,9 @@
 //! Warnings about settings with which a server starts, but cannot serve its clients.
 
-use std::collections::BTreeSet;
-
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::router::Router;
-use crate::{
-    telemetry::errors::is_protocol_method,
-    transport::{Address, Identity},
-};
+use crate::transport::{Address, Identity};
 
 /// Logs each problem of a server that starts to serve. `identity` is that of its certificate.
 pub(crate) fn warn_about_settings(router: &Router, address: &Address, identity: Option<&Identity>) {
@@ -18,23 +13,10 @@ pub(crate) fn warn_about_settings(router: &Router, address: &Address, identity: 
         }
     }
 
-    if let Some(methods) = forgotten_methods(router) {
-        warn!(
-            %address,
-            ?methods,
-            "these methods have no access rule, so each client that can connect may call them; to deny by default, add \
-             `allow(\"*\", [..])` with the identities of your workers and clients"
-        );
+    // `bind` has checked only the methods and rules that the builder had.
+    for missing in router.access_rules().missing_rules(&router.method_names()) {
+        error!(%address, "a method without an access rule rejects all calls; add `{}`", missing.line);
     }
-}
-
-/// Returns the methods of the program that have no access rule, if other ones have one.
-fn forgotten_methods(router: &Router) -> Option<BTreeSet<&str>> {
-    let names = router.routes().map(|route| &*route.name).filter(|name| !is_protocol_method(name));
-    let (open, restricted): (BTreeSet<_>, _) =
-        names.partition(|name| router.access_rules().allowed_callers(name).is_none());
-
-    (!open.is_empty() && !restricted.is_empty()).then_some(open)
 }
 
 /// Returns why a pattern of an access rule probably matches no client.

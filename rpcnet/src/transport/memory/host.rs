@@ -155,6 +155,10 @@ impl Transport for MemoryHost {
     fn identity(&self) -> Option<Identity> {
         self.identity.clone()
     }
+
+    fn is_deployed_at(&self, _: &Address) -> bool {
+        false
+    }
 }
 
 fn unsupported_address_error(address: &Address) -> io::Error {

@@ -159,4 +159,8 @@ impl Transport for Quic {
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
     }
+
+    fn is_deployed_at(&self, _: &Address) -> bool {
+        true
+    }
 }

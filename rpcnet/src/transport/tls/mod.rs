@@ -436,4 +436,8 @@ impl Transport for Tls {
             Err(error) => Err(error::describe(&error).1),
         }
     }
+
+    fn is_deployed_at(&self, _: &Address) -> bool {
+        true
+    }
 }

@@ -45,10 +45,7 @@ impl Connection {
                 {
                     return Err(CloseReason::ShutDown);
                 }
-                Ok(Some((hello, _))) if self.skips_starting && hello.starting => {
-                    return Err(CloseReason::Starting);
-                }
-                Ok(Some((hello, methods))) => self.handle_hello(now, hello, methods),
+                Ok(Some((hello, methods))) => self.handle_hello(now, hello, methods)?,
                 Err(reason) => return Err(self.reject_peer(reason)),
             }
         }
@@ -74,7 +71,20 @@ impl Connection {
         Ok(())
     }
 
-    fn handle_hello(&mut self, now: Instant, hello: Hello, methods: MethodVersions) {
+    fn handle_hello(
+        &mut self,
+        now: Instant,
+        hello: Hello,
+        mut methods: MethodVersions,
+    ) -> Result<(), CloseReason> {
+        // The cluster comes first, because a client would otherwise wait for a starting worker that it cannot use.
+        if let Some((announced, expected)) = methods.cluster.take().zip(self.expected_cluster.as_deref()) {
+            announced.check(expected)?;
+        }
+        if self.skips_starting && hello.starting {
+            return Err(CloseReason::Starting);
+        }
+
         self.compression &= hello.offers_compression;
         // Compression needs whole frames.
         self.outbox.uses_bulk = hello.offers_bulk && !self.compression;
@@ -89,6 +99,7 @@ impl Connection {
         debug!(role = ?self.role, calls_max, message_bytes_max, "handshake complete");
         self.state = ConnectionState::Open(PeerState { hello, draining: false });
         self.outputs.push_back(ConnectionOutput::Ready);
+        Ok(())
     }
 
     fn send_server_hello(&mut self) {

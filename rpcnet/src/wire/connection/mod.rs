@@ -64,6 +64,8 @@ pub(crate) struct Connection {
     is_keyed_only: bool,
     /// See [`skip_starting`](Self::skip_starting).
     skips_starting: bool,
+    /// See [`expect_cluster`](Self::expect_cluster).
+    expected_cluster: Option<Arc<str>>,
     /// This end offers compression. After the handshake: both ends do.
     compression: bool,
     /// The BULK frame whose bytes are arriving. `payload_len` is the number of missing ones.
@@ -140,6 +142,7 @@ impl Connection {
             draining: false,
             is_keyed_only: false,
             skips_starting: false,
+            expected_cluster: None,
             compression: false,
             bulk: None,
             has_received: false,
@@ -183,6 +186,11 @@ impl Connection {
     pub(crate) fn skip_starting(mut self, skips_starting: bool) -> Self {
         self.skips_starting = skips_starting;
         self.replace_connector_hello()
+    }
+
+    /// Ends the handshake of this connector with [`CloseReason::OtherCluster`] if the server announces another name.
+    pub(crate) fn expect_cluster(self, name: Option<Arc<str>>) -> Self {
+        Self { expected_cluster: name, ..self }
     }
 
     /// Offers compression in the hello of a new connection. It must be false without the feature `lz4`.

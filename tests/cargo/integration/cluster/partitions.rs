@@ -8,7 +8,7 @@ use std::{
 
 use rpcnet::{CallError, Channel, Executed, Server, Status, prelude::*};
 use rpcnet_cluster::{
-    ClusterEvent, ClusterMembership, MembershipEvents, NodeId,
+    ClusterEvent, ClusterMembership, MembershipEvents, NodeId, QuorumRule,
     testkit::{TestCluster, TestNode},
 };
 use tokio::{
@@ -26,11 +26,11 @@ struct SplitCluster {
 }
 
 impl SplitCluster {
-    async fn new() -> Self {
+    async fn new(rule: QuorumRule) -> Self {
         let cluster = TestCluster::new(7);
         let mut nodes = Vec::new();
         for label in ["a", "b", "c", "d", "e"] {
-            nodes.push(cluster.node(label).tag("role", "writer").start().await);
+            nodes.push(cluster.node(label).tag("role", "writer").quorum(rule.clone()).start().await);
         }
         cluster.converged().await;
         for node in &nodes {
@@ -60,6 +60,10 @@ impl SplitCluster {
     }
 }
 
+fn fixed_size(size: usize) -> QuorumRule {
+    QuorumRule::FixedSize(size.try_into().unwrap())
+}
+
 async fn next_event(events: &mut MembershipEvents, wanted: impl Fn(&ClusterEvent) -> bool) -> ClusterEvent {
     let found = async {
         loop {
@@ -83,7 +87,7 @@ fn is_healed(event: &ClusterEvent) -> bool {
 /// Both sides of a partition detect it and keep running. Their views merge when it heals.
 #[tokio::test(start_paused = true)]
 async fn both_sides_report_a_partition_and_its_end() {
-    let split_cluster = SplitCluster::new().await;
+    let split_cluster = SplitCluster::new(QuorumRule::Majority).await;
     let (mut small, mut large) =
         (split_cluster.minority_node().subscribe(), split_cluster.majority_node().subscribe());
     split_cluster.split();
@@ -131,7 +135,7 @@ impl Ledger for Account {
 /// Without quorum, the server rejects writes. It accepts them again when the partition heals.
 #[tokio::test(start_paused = true)]
 async fn a_minority_rejects_writes_and_serves_reads() {
-    let split_cluster = SplitCluster::new().await;
+    let split_cluster = SplitCluster::new(fixed_size(5)).await;
     let ip = split_cluster.nodes[0].ip();
     let host = split_cluster.cluster.network().host(ip);
     let server = Server::builder()
@@ -168,7 +172,7 @@ async fn a_minority_rejects_writes_and_serves_reads() {
 /// A leader that loses the majority steps down, and the majority elects another one.
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_steps_down() {
-    let split_cluster = SplitCluster::new().await;
+    let split_cluster = SplitCluster::new(QuorumRule::Majority).await;
     let first =
         split_cluster.minority_node().leader("role=writer").await.expect("the cluster has a leader").id;
     for node in &split_cluster.nodes {
@@ -205,7 +209,7 @@ async fn healing_merges_the_views_and_then_reconciles() {
     let mut nodes = Vec::new();
     for label in ["a", "b", "c"] {
         let order = Arc::clone(&order);
-        let node = cluster.node(label).reconcile(move |rejoined| {
+        let node = cluster.node(label).quorum(fixed_size(3)).reconcile(move |rejoined| {
             let order = Arc::clone(&order);
             async move {
                 // An application would fetch the data of the other nodes here.
@@ -241,8 +245,9 @@ async fn the_end_of_an_earlier_reconciliation_does_not_heal_a_later_partition() 
     let cluster = TestCluster::new(11);
     let may_finish = Arc::new(Notify::new());
     let signal = Arc::clone(&may_finish);
-    let a = cluster.node("a").reconcile(move |_| Arc::clone(&signal).notified_owned()).start().await;
-    let (b, c) = (cluster.node("b").start().await, cluster.node("c").start().await);
+    let node = |label| cluster.node(label).quorum(fixed_size(3));
+    let a = node("a").reconcile(move |_| Arc::clone(&signal).notified_owned()).start().await;
+    let (b, c) = (node("b").start().await, node("c").start().await);
     a.membership().quorum().wait_for(|quorum| quorum.held && quorum.total == 3).await.unwrap();
     let mut events = a.membership().subscribe();
     for _ in 0..2 {

@@ -148,7 +148,10 @@ async fn a_failed_link_is_not_reported_as_a_partition() {
 #[tokio::test(start_paused = true)]
 async fn the_permission_to_write_expires_while_a_node_does_not_run() {
     let cluster = TestCluster::new(26);
-    let nodes = start_nodes(&cluster, &["a", "b", "c"]).await;
+    let mut nodes = Vec::new();
+    for label in ["a", "b", "c"] {
+        nodes.push(cluster.node(label).quorum(QuorumRule::FixedSize(3.try_into().unwrap())).start().await);
+    }
     cluster.converged().await;
     wait_for_quorum(&nodes.iter().collect::<Vec<_>>(), 3).await;
     let node = nodes[0].membership();
@@ -170,8 +173,6 @@ async fn whether_a_majority_is_reachable_is_unknown_until_the_membership_is_stab
     cluster.converged().await;
     let node = nodes[0].membership();
     assert_eq!(node.can_reach_majority(), None);
-    let status = node.require_quorum().unwrap_err();
-    assert!(status.message().starts_with("quorum not known yet"), "{status}");
     wait_for_quorum(&[&nodes[0]], 3).await;
     assert_eq!(node.can_reach_majority(), Some(true));
     node.leave().await;

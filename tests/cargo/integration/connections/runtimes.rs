@@ -33,7 +33,7 @@ use tokio::{
 
 use crate::{
     methods::{KindsClient, KindsHandler, KindsServer},
-    test_server::{BenchClient, BenchHandler, BenchServer},
+    test_server::{BenchClient, BenchHandler, BenchServer, deployed_server},
 };
 
 /// A runtime with a thread of its own.
@@ -143,7 +143,7 @@ impl ServerThread {
         }
 
         let runtime = stopped_runtime();
-        let server = Server::builder()
+        let server = deployed_server()
             .transport(Arc::clone(&self.transport))
             .service(BenchServer::new(self.handler.clone()))
             .service(KindsServer::new(KindsHandler::default()));

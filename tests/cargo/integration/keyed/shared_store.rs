@@ -17,10 +17,6 @@ use rpcnet_cluster::{
     testkit::{TestCluster, TestNode},
 };
 use tokio::time::Instant;
-use tracing::{
-    Event, Level, Metadata, Subscriber,
-    span::{Attributes, Id, Record},
-};
 
 const ID: Uuid = Uuid::from_u128(7);
 
@@ -157,32 +153,6 @@ impl PaymentsCluster {
     }
 }
 
-/// Records the warnings about records of keyed calls.
-#[derive(Clone, Default)]
-struct WarningRecorder(Arc<Mutex<Vec<String>>>);
-
-impl Subscriber for WarningRecorder {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::WARN && metadata.target().starts_with("rpcnet::idempotency")
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn event(&self, event: &Event<'_>) {
-        self.0.lock().push(format!("{event:?}"));
-    }
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
-
 #[tokio::test(start_paused = true)]
 async fn with_a_shared_store_another_worker_returns_the_response() {
     let cluster = PaymentsCluster::new().await;
@@ -224,21 +194,6 @@ async fn workers_of_lost_results(payments: PaymentsCluster) -> BTreeSet<usize> {
 async fn only_a_shared_store_keeps_the_results_of_a_worker_that_restarts() {
     assert_eq!(workers_of_lost_results(PaymentsCluster::new().await).await, BTreeSet::new());
     assert_eq!(workers_of_lost_results(PaymentsCluster::with_store(None).await).await, BTreeSet::from([0]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn each_worker_warns_once_if_it_records_keyed_calls_in_memory() {
-    let warnings = WarningRecorder::default();
-    let _guard = crate::test_server::set_subscriber(warnings.clone());
-    for (store, expected) in [(Some(Arc::default()), 0), (None, 3)] {
-        let payments = PaymentsCluster::with_store(store).await;
-        for id in 1..=40 {
-            payments.client.charge(Uuid::from_u128(id), 0).await.unwrap();
-        }
-        let logged = warnings.0.lock();
-        assert_eq!(logged.len(), expected, "{logged:?}");
-    }
-    assert!(warnings.0.lock()[0].contains("ServerBuilder::store"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use std::{
 };
 
 use rpcnet::{
-    Address, Channel, Server,
+    Address, Channel,
     transport::{
         AcceptedConnection, BoxFuture, BoxStream, Listener, Transport, memory::MemoryHost,
         memory::MemoryNetwork,
@@ -69,7 +69,9 @@ async fn waits_between_failed_accepts_and_serves_when_they_succeed() {
         failures: 100,
         accept_count: Arc::clone(&accept_count),
     };
-    let builder = Server::builder().service(BenchServer::new(BenchHandler::default())).transport(transport);
+    let builder = crate::test_server::deployed_server()
+        .service(BenchServer::new(BenchHandler::default()))
+        .transport(transport);
     tokio::spawn(builder.bind("10.0.0.1:7000").await.unwrap().serve());
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(

@@ -272,7 +272,7 @@ async fn memory_network_fixture() -> TransportFixture<Channel> {
 async fn unix_socket_fixture() -> TransportFixture<Channel> {
     let handler = KindsHandler::default();
     let folder = tempfile::tempdir().unwrap();
-    let server = Server::builder().service(KindsServer::new(handler.clone()));
+    let server = deployed_server().service(KindsServer::new(handler.clone()));
     let server = server.bind(folder.path().join("kinds.sock")).await.unwrap();
     let address = server.local_addr();
     tokio::spawn(async move {
@@ -287,7 +287,7 @@ async fn unix_socket_fixture() -> TransportFixture<Channel> {
 async fn quic_fixture() -> TransportFixture<Channel> {
     let handler = KindsHandler::default();
     let pki = crate::transport::quic::QuicTestPki::new();
-    let server = Server::builder().service(KindsServer::new(handler.clone()));
+    let server = deployed_server().service(KindsServer::new(handler.clone()));
     let server = server.transport(pki.server_transport()).bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr();
     tokio::spawn(server.serve());
@@ -343,4 +343,5 @@ macro_rules! test_over_all_transports {
         crate::methods::test_over!(unix, unix_socket_fixture, (): $($test)*);
     };
 }
+use crate::test_server::deployed_server;
 use test_over_all_transports;

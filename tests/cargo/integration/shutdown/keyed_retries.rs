@@ -59,7 +59,7 @@ impl PaymentService {
     }
 
     fn server(&self) -> ServerBuilder {
-        Server::builder().service(PaymentsServer::new(self.clone()))
+        crate::test_server::deployed_server().service(PaymentsServer::new(self.clone()))
     }
 
     fn runs(&self) -> u32 {

@@ -12,7 +12,7 @@ use rpcnet::{
 use tempfile::TempDir;
 use tokio::{sync::Notify, task::JoinHandle};
 
-use crate::test_server::{BenchClient, BenchError, BenchHandler, BenchServer};
+use crate::test_server::{BenchClient, BenchError, BenchHandler, BenchServer, deployed_server};
 
 /// A running server on a Unix domain socket.
 struct UnixServer {
@@ -23,7 +23,7 @@ struct UnixServer {
 
 async fn start_server(path: &Path) -> UnixServer {
     let (handler, shutdown) = (BenchHandler::default(), Arc::new(Notify::new()));
-    let server = Server::builder().service(BenchServer::new(handler.clone())).bind(path).await.unwrap();
+    let server = deployed_server().service(BenchServer::new(handler.clone())).bind(path).await.unwrap();
     let shutdown_requested = Arc::clone(&shutdown);
     let server_task =
         tokio::spawn(async move { server.serve_with_shutdown(shutdown_requested.notified()).await });
@@ -51,7 +51,7 @@ async fn serves_and_calls_with_only_a_socket_path() {
     let path = directory.path().join("bench.sock");
     let text = format!("unix:{}", path.display());
     let server =
-        Server::builder().service(BenchServer::new(BenchHandler::default())).bind(&text).await.unwrap();
+        deployed_server().service(BenchServer::new(BenchHandler::default())).bind(&text).await.unwrap();
     assert_eq!((server.local_addr(), server.local_addr().to_string()), (Address::from(&path), text.clone()));
     tokio::spawn(server.serve());
     for address in [Address::from(text), Address::from(path)] {
@@ -193,7 +193,7 @@ async fn serves_on_an_abstract_socket_name() {
     let directory = TempDir::new().unwrap();
     let address = format!("unix:@{}", directory.path().display());
     let server =
-        Server::builder().service(BenchServer::new(BenchHandler::default())).bind(&address).await.unwrap();
+        deployed_server().service(BenchServer::new(BenchHandler::default())).bind(&address).await.unwrap();
     let error = Server::builder().bind(server.local_addr()).await.unwrap_err().to_string();
     assert!(error.contains(&address) && error.contains("is already listening there"), "{error}");
     tokio::spawn(server.serve());

@@ -12,12 +12,14 @@ use rpcnet::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::SharedNames;
+
 trait Message: Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Message for T {}
 
 /// The strings are the JSON of the values in the version of the server.
-#[rpc_trait]
+#[rpc_trait(name = T::MIRROR)]
 trait Mirror<T> {
     async fn put(&self, value: T) -> Result<String, ()>;
     async fn get(&self, json: String) -> Result<T, ()>;
@@ -373,7 +375,7 @@ async fn a_new_field_beside_a_flattened_option_is_ignored_unless_it_can_be_a_var
 
 #[test]
 fn a_lost_value_is_breaking_in_errors_and_in_the_items_of_streams() {
-    #[rpc_trait]
+    #[rpc_trait(name = T::ORDERS)]
     trait Orders<T> {
         async fn fail(&self) -> Result<(), T>;
         async fn upload(&self, orders: Streaming<T>) -> Result<(), ()>;

@@ -9,16 +9,18 @@ use rpcnet::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
+use super::SharedNames;
+
 trait Message: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {}
 
-#[rpc_trait]
+#[rpc_trait(name = T::ORDERS)]
 trait Orders<T> {
     async fn place(&self, order: T) -> Result<(), ()>;
 }
 
-#[rpc_trait]
+#[rpc_trait(name = T::HISTORY)]
 trait History<T> {
     async fn last(&self) -> Result<T, ()>;
 }

@@ -5,7 +5,9 @@ use std::{collections::*, ffi::*, fmt::Debug, net::*, num::*, path::PathBuf, str
 use rpcnet::{Codec, InProcessChannel, layer::AuthorizeLayer, prelude::*};
 use serde::{Serialize, de::DeserializeOwned};
 
-#[rpc_trait]
+use super::SharedNames;
+
+#[rpc_trait(name = <(T, Version)>::ECHO)]
 trait Echo<T, Version> {
     async fn echo(&self, value: T, version: Version) -> Result<T, ()>;
 }

@@ -19,6 +19,8 @@ use rpcnet_cluster::testkit::TestStore;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 
+use super::SharedNames;
+
 const ID: Uuid = Uuid::from_u128(7);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -42,7 +44,7 @@ trait Message: Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Message for T {}
 
-#[rpc_trait]
+#[rpc_trait(name = T::ORDERS)]
 trait Orders<T> {
     async fn place(&self, request_id: Uuid, order: T) -> rpcnet::Result<u32>;
 }

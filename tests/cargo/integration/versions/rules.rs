@@ -10,11 +10,13 @@ use rpcnet::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::SharedNames;
+
 trait Message: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Message for T {}
 
-#[rpc_trait]
+#[rpc_trait(name = T::STORE)]
 trait Store<T> {
     async fn put(&self, value: T) -> Result<(), ()>;
     async fn get(&self, index: usize) -> Result<T, ()>;

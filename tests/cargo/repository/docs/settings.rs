@@ -17,11 +17,11 @@ use super::markdown::{column, page, pages, section};
 const TYPES: [(&str, &[&str]); 18] = [
     ("ServerBuilder", &[]),
     ("Limits", &[]),
-    ("CacheLimits", &[]),
+    ("CacheLimits", &["with_window"]),
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
-    ("ChannelBuilder", &["skip_starting_server", "cluster_request_ids"]),
-    ("CallOptions", &["new", "or", "origin", "parent", "unverified_name", "resume_mark", "routed"]),
+    ("ChannelBuilder", &["skip_starting_server", "cluster_request_ids", "optional_cluster_name"]),
+    ("CallOptions", &["new", "or", "origin", "parent", "resume_mark", "routed"]),
     ("ResilientClient", &["new", "with_own_budgets"]),
     ("Resilience", &[]),
     ("CircuitBreakerBuilder", &[]),
@@ -32,7 +32,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("ClusterMembershipBuilder", &["starting", "without_gossip"]),
     ("MembershipConfig", &["new", "requires_reconciliation"]),
     ("Leases", &["new"]),
-    ("HttpServerBuilder", &["read_only_token"]),
+    ("HttpServerBuilder", &[]),
 ];
 
 /// Returns the settings in the table of a type, with their defaults.
@@ -78,7 +78,13 @@ fn debug_value<'a>(debug: &'a str, name: &str) -> Option<&'a str> {
 /// Converts values such as `16 MiB`, `1 000`, `5 min` and `1.5 s` to the format of `Debug`.
 fn normalize_value(text: &str) -> String {
     let text = text.replace([' ', '`'], "");
-    let units = [("KiB", 1 << 10, ""), ("MiB", 1 << 20, ""), ("GiB", 1 << 30, ""), ("min", 60, "s")];
+    let units = [
+        ("KiB", 1 << 10, ""),
+        ("MiB", 1 << 20, ""),
+        ("GiB", 1 << 30, ""),
+        ("min", 60, "s"),
+        ("h", 3600, "s"),
+    ];
 
     let converted = units.into_iter().find_map(|(unit, factor, base_unit)| {
         let number: u64 = text.strip_suffix(unit)?.parse().ok()?;

@@ -24,8 +24,16 @@ impl Chain for Bitcoin {
 #[serde(bound = "")]
 struct Height<B>(u32, PhantomData<fn() -> B>);
 
-#[rpc_trait]
-trait Blocks<B: Chain, const N: usize = 2> {
+trait BlocksName<const N: usize> {
+    const SERVICE: &'static str;
+}
+
+impl BlocksName<2> for Bitcoin {
+    const SERVICE: &'static str = "Blocks";
+}
+
+#[rpc_trait(name = <B as BlocksName<N>>::SERVICE)]
+trait Blocks<B: Chain + BlocksName<N>, const N: usize = 2> {
     async fn parent(&self, hash: B::Hash) -> Result<Option<B::Hash>, <B as Chain>::Hash>;
     async fn height(&self, request_id: Uuid, hashes: [B::Hash; N]) -> rpcnet::Result<Height<B>>;
     async fn echo(&self, hashes: Streaming<B::Hash>) -> rpcnet::Result<Streaming<B::Hash>>;
@@ -88,8 +96,15 @@ macro_rules! key {
 
 type Page<V> = Result<Vec<V>, String>;
 
+/// Names the service without a bound on its parameters.
+trait CacheName {
+    const SERVICE: &'static str = "Cache";
+}
+
+impl<T> CacheName for T {}
+
 /// No method sends `K` or `V` alone.
-#[rpc_trait]
+#[rpc_trait(name = <(K, V, Unused)>::SERVICE)]
 trait Cache<K: Eq + Hash, V: Clone + Sync + 'static, Unused> {
     async fn put(&self, entries: HashMap<K, V>, defaults: Cow<'static, [V]>) -> Page<V>;
     async fn remove(&self, keys: Vec<key!()>) -> rpcnet::Result<Option<Cow<'static, [V]>>>;

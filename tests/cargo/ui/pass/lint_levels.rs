@@ -17,9 +17,15 @@ mod forbidden {
         async fn cancel(&self, _reason: String) -> rpcnet::Result<()>;
     }
 
+    trait StoreName<const N: usize> {
+        const SERVICE: &'static str = "Store";
+    }
+
+    impl StoreName<4> for std::ops::Range<u8> {}
+
     /// Has only a server.
-    #[rpc_trait]
-    trait Store<K: Iterator, const N: usize> {
+    #[rpc_trait(name = <K as StoreName<N>>::SERVICE)]
+    trait Store<K: Iterator + StoreName<N>, const N: usize> {
         #[cfg(test)]
         async fn count(&self, key: K::Item) -> rpcnet::Result<usize>;
     }
@@ -82,9 +88,11 @@ mod allowed {
     }
 
     #[deprecated]
-    trait Amount {}
+    trait Amount {
+        const SERVICE: &'static str;
+    }
 
-    #[rpc_trait]
+    #[rpc_trait(name = T::SERVICE)]
     #[expect(deprecated, reason = "the bound stays for one release")]
     trait Prices<T: Amount> {}
 

@@ -10,8 +10,16 @@ struct Entry {
 
 type Entries = Vec<String>;
 
-#[rpc_trait]
-trait Journal<T> {
+trait JournalName {
+    const SERVICE: &'static str;
+}
+
+impl JournalName for u64 {
+    const SERVICE: &'static str = "Journal";
+}
+
+#[rpc_trait(name = T::SERVICE)]
+trait Journal<T: JournalName> {
     #[rpc(read, resume = "position")]
     async fn values(&self, item: u8, position: Option<T>) -> rpcnet::Result<Streaming<T>>;
 

@@ -9,8 +9,24 @@ use rpcnet::prelude::*;
 /// An alias of `Result`.
 type FeedResult<T> = Result<T, String>;
 
-#[rpc_trait]
-trait Feed<T = String> {
+trait FeedName {
+    const SERVICE: &'static str;
+}
+
+impl FeedName for u8 {
+    const SERVICE: &'static str = "Feed";
+}
+
+impl FeedName for String {
+    const SERVICE: &'static str = "TextFeed";
+}
+
+impl FeedName for std::cell::Cell<u8> {
+    const SERVICE: &'static str = "CellFeed";
+}
+
+#[rpc_trait(name = T::SERVICE)]
+trait Feed<T: FeedName = String> {
     async fn watch(&self, prefix: String) -> FeedResult<Streaming<T>>;
     async fn upload(&self, name: String, parts: rpcnet::Streaming<T>) -> rpcnet::Result<u64>;
     fn chat(&self, ctx: Context, r#in: Streaming<T>) -> impl Future<Output = Result<Streaming<T>, String>>;

@@ -181,7 +181,9 @@ impl Peer for PeerHandler {
 
 /// Starts a server that runs until [`Peer::shut_down`] is called, and returns its address.
 async fn serve(handler: &PeerHandler, address: &str) -> rpcnet::Result<String> {
-    let server = Server::builder().service(PeerServer::new(handler.clone())).bind(address).await?;
+    let server =
+        Server::builder().cache_limits(rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(300)));
+    let server = server.service(PeerServer::new(handler.clone())).bind(address).await?;
     let address = server.local_addr().to_string();
     let mut shutdown = handler.shutdown.subscribe();
     tokio::spawn(server.serve_with_shutdown(async move {

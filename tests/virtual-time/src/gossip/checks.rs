@@ -49,7 +49,9 @@ impl<C: ProtocolCore> Simulation<C> {
     }
 
     pub(super) fn finish_second(&mut self) {
-        self.check_writers();
+        if self.script.has_unique_quorum() {
+            self.check_writers();
+        }
         let (mut sent_bytes_peak, mut sent_bytes) = (0, 0);
         for host in self.hosts.iter_mut().flatten() {
             let sent_by_host = host.sent_bytes - host.sent_bytes_before_second;

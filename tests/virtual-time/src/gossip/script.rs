@@ -140,6 +140,14 @@ impl Script {
         std::iter::once(id).chain(copy)
     }
 
+    /// Returns whether the quorum must be on one side only. A majority that follows the members is checked only while they stay.
+    pub(crate) fn has_unique_quorum(&self) -> bool {
+        use ScriptAction::{Crash, Exit, Leave};
+        let ends_process = |step: &ScriptStep| matches!(step.action, Crash(_) | Exit(_) | Leave(_));
+
+        self.fixed_size.is_some() || !self.steps.iter().any(ends_process)
+    }
+
     /// Adds an action after a delay.
     #[must_use]
     pub fn then(mut self, delay: Duration, action: ScriptAction) -> Self {

@@ -96,7 +96,7 @@ fn start_groups(
     let mut with_stores = vec![("redis_by_hand", start(Variant::RedisByHand, databases.add_redis()?)?)];
     for (name, records) in [("redis", FEW_RECORDS), ("redis_million", MANY_RECORDS)] {
         let url = databases.add_redis()?;
-        let mut group = start(Variant::Supplied, format!("{url}?{LIMITS}&window=1h"))?;
+        let mut group = start(Variant::Supplied, format!("{url}?{LIMITS}&window=1h&may_lose_writes=true"))?;
 
         while databases::redis_keys(&url)? < records {
             group.measure(LOAD, Duration::from_millis(500))?;

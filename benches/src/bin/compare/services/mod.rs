@@ -57,6 +57,8 @@ pub(crate) fn measure(
     }
     if workload.has_tls {
         program.variables.push((SECURITY_VARIABLE, certificates.security_file().into()));
+        program.variables.push(("RPCNET_CLUSTER", "bench".into()));
+        program.variables.push(("RPCNET_STORE", "memory?window=5min".into()));
     }
 
     let words = [workload.to_string(), framework.to_string()];

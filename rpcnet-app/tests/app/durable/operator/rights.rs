@@ -3,7 +3,7 @@
 use rpcnet::Codec;
 
 use super::*;
-use crate::support::{ANY_PORT, RunningApp, app, http_with, patient};
+use crate::support::{RunningApp, app, http};
 
 #[tokio::test(start_paused = true)]
 async fn monitoring_reads_an_order_and_cannot_change_it() {
@@ -28,9 +28,9 @@ async fn no_wildcard_gives_the_right_to_change_and_only_that_of_the_reports_show
         let wire = move |settings: AppBuilder| async move {
             let app = settings.bind().await?;
             let service = CheckoutServer::new(script(BackendClient::new(app.client())));
-            rpcnet::Result::<_>::Ok(
-                rule.into_iter().fold(app.service(service), |app, rule| app.allow(rule, [OPERATOR])),
-            )
+            let add_rule =
+                |app: rpcnet_app::App, rule| app.allow(rule, [OPERATOR]).allow("Checkout/*", [CUSTOMER]);
+            rpcnet::Result::<_>::Ok(rule.into_iter().fold(app.service(service), add_rule))
         };
         let _worker =
             shop.next_checkout().identity(WORKER).start(|settings| Box::pin(wire(settings))).await.unwrap();
@@ -91,28 +91,19 @@ async fn an_anonymous_client_on_another_host_cannot_change_an_order() {
 }
 
 #[tokio::test]
-async fn a_loopback_port_needs_no_rule_but_a_gateway_gives_no_right() {
+async fn a_loopback_port_needs_no_rule_but_http_gives_no_right() {
     let script = Script(Box::new(|ctx, _| {
         Box::pin(async move { Ok(ctx.run_step("label", |_| async { Err(ShopError::Declined) }).await?) })
     }));
     let app = app(&[]).bind().await.unwrap();
-    let gateway = rpcnet_http::HttpServer::builder().allow_anonymous().bind(ANY_PORT).await.unwrap();
-    gateway.set_client(&patient(&app.client()));
-    let address = &gateway.local_addr().to_string();
-
     let worker = RunningApp::start(app.service(CheckoutServer::new(script))).await;
     let channel = Channel::builder(&worker.rpc).connect_lazy().with(CallOptions::new().timeout(MINUTE));
     CheckoutClient::new(channel.clone()).place(ID, 4242).await.unwrap_err();
 
-    let marked = "proxy-rpcnet-operator: 1\r\n";
-    let cancel = format!(r#"{{"scope":{{"methods":"*"}},"id":"{ID}","action":"cancel"}}"#);
-    let changed = http_with(address, &format!("POST /api/rpcnet/change_request\n{cancel}"), marked).await;
-    assert_contains(changed, &["403", "not over HTTP"]);
-
-    let show = format!(
-        "POST /api/rpcnet/requests\n{{\"show\":{{\"scope\":{{\"methods\":\"*\"}},\"id\":\"{ID}\"}}}}"
-    );
-    assert_contains(http_with(address, &show, marked).await, &["Checkout/place", r#""arguments":null"#]);
+    for method in ["change_request", "requests"] {
+        let response = http(&worker.http, &format!("POST /api/rpcnet/{method}")).await;
+        assert_contains(response, &["404", "unknown method"]);
+    }
 
     let garbage = channel.call("rpcnet/requests", Codec::Json.encode(&"all").unwrap()).await;
     assert_fails(garbage, Code::InvalidArgument, "cannot decode");

@@ -25,7 +25,9 @@ use self::{
     transaction::RecordTransaction,
     write_queue::{Committer, StoreWrite, WriteQueue, WriteResult},
 };
+use super::window::missing_window;
 use crate::{
+    base::MissingSetting,
     call::Context,
     idempotency::{
         interface::{
@@ -278,6 +280,10 @@ impl RecordStore for RedbStore {
 
     fn journals(&self) -> Option<&dyn JournalStore> {
         Some(self)
+    }
+
+    fn missing_settings(&self) -> Vec<MissingSetting> {
+        Vec::from_iter(missing_window(&self.inner.limits))
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {

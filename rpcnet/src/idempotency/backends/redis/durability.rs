@@ -8,13 +8,14 @@ use super::{
     reply::{reply_number, reply_text},
     settings::RedisSettings,
 };
+use crate::base::MissingSetting;
 
-/// Returns an error if Redis can evict keys without a TTL. Logs a warning if a crash or a failover can lose records, or
-/// with `lossless` returns an error.
+/// Returns an error if Redis can evict keys without a TTL. If a crash or a failover can lose records, returns the line that accepts this,
+/// or with `lossless` an error.
 pub(super) async fn check_configuration(
     primary: &mut MultiplexedConnection,
     settings: &RedisSettings,
-) -> Result<(), String> {
+) -> Result<Option<MissingSetting>, String> {
     let info: InfoDict = redis::cmd("INFO").query_async(primary).await.map_err(|error| error.to_string())?;
 
     let policy = info.get::<String>("maxmemory_policy").unwrap_or_else(|| "unknown".to_owned());
@@ -25,38 +26,33 @@ pub(super) async fn check_configuration(
         ));
     }
 
-    let delays_writes =
-        info.get("aof_enabled") != Some(1) || has_other_value(primary, "appendfsync", "always").await;
+    let mut risks = Vec::new();
+    if info.get("aof_enabled") != Some(1)
+        || has_other_value(primary, "appendfsync", "always").await
+        || has_other_value(primary, "no-appendfsync-on-rewrite", "no").await
+    {
+        risks.push(
+            "a crash can lose writes: set `appendonly yes`, `appendfsync always` and `no-appendfsync-on-rewrite no` in Redis",
+        );
+    }
+    if settings.replicas == 0 && has_online_replica(&info) {
+        risks.push("a failover can lose writes: set `replicas` in the URL to the number of replicas (keyed calls and starts then fail while one is missing)");
+    }
+
+    if risks.is_empty() || settings.may_lose_writes {
+        return Ok(None);
+    }
+
+    let risks = risks.join("; ");
     if settings.lossless {
-        if delays_writes || has_other_value(primary, "no-appendfsync-on-rewrite", "no").await {
-            return Err(
-                "`lossless=true` is set, but a crash can lose writes: set `appendonly yes`, `appendfsync always` and \
-                 `no-appendfsync-on-rewrite no` in Redis, or remove `lossless`"
-                    .to_owned(),
-            );
-        }
-        if settings.replicas == 0 && has_online_replica(&info) {
-            return Err(
-                "`lossless=true` is set, but a failover can lose writes: set `replicas` to the number of replicas, or remove `lossless`"
-                    .to_owned(),
-            );
-        }
+        return Err(format!("`lossless=true` is set, but {risks}, or remove `lossless`"));
     }
 
-    if delays_writes {
-        tracing::warn!(
-            "a crash of Redis can lose records of keyed calls, and repeats that are not marked as retries then run twice: set \
-             `appendonly yes` and `appendfsync always`"
-        );
-    }
-
-    if settings.replicas == 0 && info.get("connected_slaves") > Some(0) {
-        tracing::warn!(
-            "a failover of Redis can lose records of keyed calls, and repeats that are not marked as retries then run twice: set \
-             `replicas` in the URL or in `RedisSettings`"
-        );
-    }
-    Ok(())
+    let reason = format!("A repeat runs again after Redis has lost its record, and {risks}.");
+    Ok(Some(MissingSetting::new(
+        "a database that loses no write, or may_lose_writes=true in the URL of the store",
+        reason,
+    )))
 }
 
 /// Returns false if the setting cannot be read: most hosted services and ACLs deny `CONFIG`.

@@ -7,6 +7,7 @@ mod durability;
 mod journal;
 mod location;
 mod lost_claims;
+mod ownership;
 mod replication;
 mod reply;
 mod script;
@@ -35,12 +36,15 @@ use self::{
     script::{Operation, RecordScript, hex},
     settings::millis,
 };
-use super::url::{StoreUrl, warn_about_other_window};
+use super::{
+    url::{StoreUrl, warn_about_other_window},
+    window::missing_window,
+};
 use crate::idempotency::{
-    interface::{Claim, ClaimResult, JournalStore, RecordState, RecordStore, StoreFuture},
+    interface::{Claim, ClaimResult, JournalStore, Ownership, RecordState, RecordStore, StoreFuture},
     values::{HashSecret, KeyedCallStats, RecordId, RequestOutcome, StoreError, unknown_version_cause},
 };
-use crate::transport::BoxFuture;
+use crate::{base::MissingSetting, transport::BoxFuture};
 
 /// Stores the records of keyed calls in Redis, where several servers share them.
 ///
@@ -69,6 +73,8 @@ use crate::transport::BoxFuture;
 /// | Redis evicts keys without a TTL | it loses any records. [`connect`](Self::connect) returns an error if Redis has an `allkeys` policy |
 /// | the clock of Redis is set back | leases and records last longer by the difference |
 /// | the clock of Redis jumps ahead | leases and records expire too early. A request from before the jump can run twice after its record has expired |
+///
+/// A deployed server does not start if Redis shows settings that lose writes, unless it has [`RedisSettings::may_lose_writes`].
 ///
 /// If this is not sufficient, store the request id together with the data that the handler changes, in one transaction.
 /// [`RedbStore::complete`] is an example.
@@ -105,6 +111,8 @@ struct RedisInner {
     stats: Mutex<Option<KeyedCallStats>>,
     /// The replication history of the primary at the last health check.
     history: Mutex<String>,
+    /// The line that accepts the ways in which this Redis loses writes, if the settings lack it.
+    unaccepted_losses: Option<MissingSetting>,
 }
 
 impl RedisStore {
@@ -179,11 +187,12 @@ impl RedisInner {
             true => format!("{error}{tls_hint}"),
             false => error.to_string(),
         })?;
-        durability::check_configuration(&mut primary, &settings).await?;
+        let unaccepted_losses = durability::check_configuration(&mut primary, &settings).await?;
 
         // Offers a random secret. If the store exists already, the script returns its secret instead.
         let offered = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
-        let inner = Self::new(RecordScript::new(connection, &settings, offered), settings);
+        let script = RecordScript::new(connection, &settings, offered);
+        let inner = Self { unaccepted_losses, ..Self::new(script, settings) };
 
         inner.open().await?;
         inner.index_anonymous_records().await.map_err(|error| error.to_string())?;
@@ -199,6 +208,7 @@ impl RedisInner {
             loss_log: LossLog::default(),
             stats: Mutex::default(),
             history: Mutex::default(),
+            unaccepted_losses: None,
         }
     }
 
@@ -246,7 +256,8 @@ impl RedisInner {
 
     async fn check_health(&self) -> Result<(), StoreError> {
         let history = self.history.lock().clone();
-        let reply = self.script.invoke("check", None, &[history.as_bytes()]).await?;
+        let owner = self.script.claimed_owner.lock().clone();
+        let reply = self.script.invoke("check", None, &[history.as_bytes(), owner.as_bytes()]).await?;
         if reply_text(&reply, 0) != Some("checked") {
             return Err(StoreError::UnknownFormat);
         }
@@ -452,11 +463,13 @@ impl RecordStore for RedisStore {
         self.inner.settings.finish_timeout
     }
 
-    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
-        Box::pin(async move {
-            let reply = self.inner.script.invoke("cluster", None, &[name.as_bytes()]).await?;
-            Ok(reply_text(&reply, 1).map(str::to_owned))
-        })
+    fn missing_settings(&self) -> Vec<MissingSetting> {
+        let window = missing_window(&self.inner.settings.limits);
+        window.into_iter().chain(self.inner.unaccepted_losses.clone()).collect()
+    }
+
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        Some(&*self.inner.script)
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {

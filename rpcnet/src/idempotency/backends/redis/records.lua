@@ -4,7 +4,8 @@
 --   meta          hash: secret, fence (the last one given out), entries (number of records), bytes (of all responses), clock
 --                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
 --                 format; 1 if it is missing), history, process, evictions and evicts (see `detect_loss`), lost_at and loss (the time
---                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster and window (of the last server that started).
+--                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), window (of the last server that started),
+--                 owner and cluster (see `claim_owner`).
 --                 For `room`: stat_entries and stat_bytes (all results ever recorded), stat_discarded (the latest end time of
 --                 all discarded responses), stat_largest (the caller with the most records, among those that still add some).
 --                 For `time_since_loss`: stat_restored. For `fits_above_maxmemory`: entries_limit
@@ -106,6 +107,8 @@ end
 -- All other operations write.
 if operation == 'read' then return read(ARGV[13], ARGV[14]) end
 if operation == 'read_journal' then return read_journal() end
+if operation == 'read_owner' then return { 'owner', redis.call('HGET', meta, 'owner') } end
+if operation == 'read_cluster' then return { 'owner', redis.call('HGET', meta, 'cluster') } end
 
 -- Returns an empty text if a service does not allow the command in scripts.
 local function info(section)
@@ -658,10 +661,14 @@ local function open()
     return { 'opened', redis.call('HGET', meta, 'secret'), shows_history and '1' or '0', previous_window, recent_loss() }
 end
 
-local function replace_cluster(name)
-    local previous = redis.call('HGET', meta, 'cluster')
-    redis.call('HSET', meta, 'cluster', name)
-    return { 'replaced', previous }
+-- Up to release 0.2.5, each server that starts writes its name to `cluster`. The records of a store without an owner belong to that one.
+local function claim_owner(name, is_stated)
+    local owner, last_cluster = unpack(redis.call('HMGET', meta, 'owner', 'cluster'))
+    if owner then return { 'owner', owner } end
+    if last_cluster and last_cluster ~= name and is_stated ~= '1' then return { 'owner', last_cluster } end
+
+    redis.call('HSET', meta, 'owner', name)
+    return { 'owner', name }
 end
 
 -- Returns the most records of one caller and all added ones, the same for bytes, and the age of the response that is discarded next.
@@ -673,7 +680,10 @@ local function room()
 end
 
 -- Does the work that needs no call, and returns the state of the store.
-local function check(history_of_server)
+local function check(history_of_server, claimed_owner)
+    -- If Redis has lost the owner, the next cluster that starts would get the store of a running one.
+    if claimed_owner ~= '' then claim_owner(claimed_owner, '1') end
+
     local history, is_promoted = detect_loss()
     -- This server may have written to the former primary until now, however long ago the promotion was.
     local has_changed = history_of_server ~= '' and history_of_server ~= history
@@ -712,7 +722,7 @@ end
 
 local operations = {
     claim = claim, claim_step = claim, finish = finish, write_journal = write_journal, time_since_loss = time_since_loss, renew = renew,
-    release = release, check = check, cluster = replace_cluster, restored = mark_restored, index = index_anonymous, open = open,
+    release = release, check = check, claim_owner = claim_owner, restored = mark_restored, index = index_anonymous, open = open,
     has_loss_since_write = has_loss_since_write,
 }
 

@@ -17,6 +17,8 @@ pub(super) struct RecordScript {
     pub(super) settings: RedisSettings,
     /// Changes if Redis loses its data and another server creates the store again.
     secret: Mutex<u128>,
+    /// The owner that this process has claimed, or empty. The health check writes it again if Redis has lost it.
+    pub(super) claimed_owner: Mutex<String>,
     /// Replaces the clock of Redis in tests, which cannot advance it.
     #[cfg(test)]
     pub(super) test_clock_start: Option<tokio::time::Instant>,
@@ -38,6 +40,7 @@ impl RecordScript {
             code: Script::new(include_str!("records.lua")),
             settings: settings.clone(),
             secret: Mutex::new(secret),
+            claimed_owner: Mutex::default(),
             #[cfg(test)]
             test_clock_start: None,
         }
@@ -71,7 +74,7 @@ impl RecordScript {
         const RUNS_MAX: usize = 16;
 
         let invocation = self.invocation(operation);
-        let writes = !matches!(operation.name, "read" | "read_journal");
+        let writes = !matches!(operation.name, "read" | "read_journal" | "read_owner" | "read_cluster");
         for _ in 0..RUNS_MAX {
             let reply = self
                 .connection

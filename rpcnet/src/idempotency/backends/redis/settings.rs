@@ -21,6 +21,8 @@ use crate::idempotency::{
 /// | [`finish_timeout`](Self::finish_timeout) | 3 s | enough for a restart of Redis, and the response still arrives within the default deadline |
 /// | [`replicas`](Self::replicas) | 0 | a single Redis has none |
 /// | [`lossless`](Self::lossless) | `false` | the store cannot tell a clean restart from a start with an older file |
+/// | [`may_lose_writes`](Self::may_lose_writes) | `false` | a repeat runs again if its record is lost |
+/// | [`owner`](Self::owner) | none | two clusters must not share records by accident |
 /// | [`when_unavailable`](Self::when_unavailable) | [`Reject`](WhenUnavailable::Reject) | a request that may have run before must not run again |
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -30,7 +32,8 @@ pub struct RedisSettings {
     ///
     /// In a URL, `namespace=shop` sets it to `{rpcnet_shop}`, and `key_prefix` to any text.
     pub prefix: String,
-    /// The limits of the records, for all servers together. A record has the `window` of the server that runs its request.
+    /// The limits of the records, for all servers together. A record has the `window` of the server that runs its request. A deployed
+    /// server must state it, as with [`CacheLimits::with_window`].
     pub limits: CacheLimits,
     /// The time for which a claim is valid without being renewed. It is renewed three times in this period while the
     /// handler runs. At least 1 s.
@@ -53,6 +56,12 @@ pub struct RedisSettings {
     /// before a server uses the store.** A request can otherwise run twice. The connection fails if Redis shows settings that can lose
     /// writes.
     pub lossless: bool,
+    /// Lets a deployed server start although Redis shows settings with which a crash or a failover loses writes. **A repeat then runs
+    /// again if its record was lost.** It contradicts [`lossless`](Self::lossless).
+    pub may_lose_writes: bool,
+    /// The cluster that owns the records, if this server means to use them under another name. By default, a deployed server starts
+    /// only if its own cluster is the first one that has opened the prefix, and one in development only if the prefix has no owner.
+    pub owner: Option<String>,
     /// For TLS: a PEM file with the certificates that Redis is verified against. The default is those of the system.
     pub tls_roots: Option<PathBuf>,
     /// For TLS: the PEM files with the certificate chain and the private key of this client, if Redis requires a certificate.
@@ -81,6 +90,14 @@ impl RedisSettings {
         url.set_duration("finish_timeout", &mut self.finish_timeout)?;
         url.set_number("replicas", &mut self.replicas)?;
         url.set_flag("lossless", &mut self.lossless)?;
+        url.set_flag("may_lose_writes", &mut self.may_lose_writes)?;
+        if self.lossless && self.may_lose_writes {
+            return Err("`lossless=true` contradicts `may_lose_writes=true`: remove one".to_owned());
+        }
+
+        if let Some(owner) = url.take_owner()? {
+            self.owner = Some(owner);
+        }
 
         let choices =
             [("reject", WhenUnavailable::Reject), ("run_unrecorded", WhenUnavailable::RunUnrecorded)];
@@ -115,6 +132,8 @@ impl Default for RedisSettings {
             finish_timeout: FINISH_TIMEOUT_DEFAULT,
             replicas: 0,
             lossless: false,
+            may_lose_writes: false,
+            owner: None,
             tls_roots: None,
             tls_certificate_and_key: None,
         }

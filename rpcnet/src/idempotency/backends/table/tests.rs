@@ -14,7 +14,15 @@ const ANONYMOUS: CallerId = CallerId(None);
 
 fn limits(entries_max: usize, bytes_max: usize) -> CacheLimits {
     let (response_bytes_max, caller_percent, when_full) = (60, 100, WhenFull::Strict);
-    CacheLimits { window: WINDOW, entries_max, bytes_max, response_bytes_max, caller_percent, when_full }
+    CacheLimits {
+        window: WINDOW,
+        entries_max,
+        bytes_max,
+        response_bytes_max,
+        caller_percent,
+        when_full,
+        ..CacheLimits::default()
+    }
 }
 
 /// Returns limits of which each caller may use half.

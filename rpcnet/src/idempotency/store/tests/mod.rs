@@ -88,7 +88,7 @@ async fn with_store(
 }
 
 async fn start_server(store: Arc<dyn RecordStore>) -> TestServer {
-    let builder = || Server::builder().store(Arc::clone(&store));
+    let builder = || Server::builder().cluster_name("orders").store(Arc::clone(&store));
     let bearer = AuthorizeLayer::bearer([("shop", TOKEN)]).unwrap();
     TestServer::start(builder(), builder().layer(bearer), Context::is_rerun).await
 }

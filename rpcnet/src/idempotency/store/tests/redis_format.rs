@@ -23,6 +23,7 @@ pub(super) fn settings(limits: CacheLimits) -> RedisSettings {
         limits,
         timeout: Duration::ZERO,
         lease: Duration::from_secs(600),
+        may_lose_writes: true,
         ..RedisSettings::default()
     }
 }
@@ -92,8 +93,8 @@ async fn record_like(redis: &TestRedis, release: &str) -> Vec<String> {
 async fn same_calls_write_the_same_keys_as_f9a3adc4_with_further_value_fingerprints() {
     let redis = TestRedis::start(&[]);
 
-    // These fields describe the instance of Redis, which the test has flushed, or only feed its metrics.
-    let of_instance = [" history ", " process ", " evictions ", " lost_at ", " loss ", " stat_"];
+    // These fields describe the instance of Redis, which the test has flushed, name its owner, or only feed its metrics.
+    let of_instance = [" history ", " process ", " evictions ", " lost_at ", " loss ", " stat_", " owner "];
     let of_records = |mut entries: Vec<String>| {
         entries.retain(|entry| !of_instance.iter().any(|field| entry.contains(field)));
         entries
@@ -116,7 +117,8 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
     let mut written = record_like(&redis, "92f950c").await;
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
     assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), RECORDS);
-    let further_fields = [" w ", " history ", " process ", " evictions ", " lost_at ", " loss ", " stat_"];
+    let further_fields =
+        [" w ", " history ", " process ", " evictions ", " lost_at ", " loss ", " stat_", " owner "];
     written.retain(|entry| !further_fields.iter().any(|field| entry.contains(field)));
     assert_eq!(written, comparable_entries(&read_text("92f950c", "records.redis")));
     assert_eq!(version, ["hash {rpcnet}:meta version 1"]);
@@ -215,7 +217,8 @@ async fn check_namespace(release: &str) {
 
     let store =
         RedisStore::connect(&format!("{}?namespace=shop", redis.url()), settings(limits())).await.unwrap();
-    assert_eq!(store.replace_cluster_name("other").await.unwrap().as_deref(), Some("orders"));
+    assert_eq!(store.ownership().unwrap().last_cluster().await.unwrap().as_deref(), Some("orders"));
+    assert_eq!(store.ownership().unwrap().claim_owner("other").await.unwrap(), "orders");
 
     let server = start_server(Arc::new(store)).await;
     for callers in [SAME_IDENTITY, NEW_IDENTITY] {

@@ -56,13 +56,7 @@ pub(crate) fn development_store(
     limits: CacheLimits,
     started_at: Instant,
 ) -> Option<Arc<dyn RecordStore>> {
-    let method = &*router.durable_routes().next()?.name;
-
-    tracing::warn!(
-        method,
-        "the requests of durable methods are only in memory, and are lost when this process stops; outside of development, use \
-         PostgreSQL (`RPCNET_STORE` or `ServerBuilder::store`)"
-    );
+    router.durable_routes().next()?;
     Some(Arc::new(DevelopmentStore::new(limits, started_at)))
 }
 

@@ -6,14 +6,14 @@ use rpcnet::Reason;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::test_server::{BenchClient, BenchHandler, BenchServer};
+use crate::test_server::{BenchClient, BenchHandler, BenchServer, deployed_server};
 
 #[tokio::test]
 async fn completes_running_calls_and_rejects_new_connections_during_shutdown() {
     let (pki, handler, stop) = (QuicTestPki::new(), BenchHandler::default(), Arc::new(Notify::new()));
     let server_transport = pki.server_transport();
     let server =
-        Server::builder().service(BenchServer::new(handler.clone())).transport(server_transport.clone());
+        deployed_server().service(BenchServer::new(handler.clone())).transport(server_transport.clone());
     let server = server.bind("127.0.0.1:0").await.unwrap();
     let addr = server.local_addr();
     let stopped = Arc::clone(&stop);
@@ -51,7 +51,7 @@ async fn completes_running_calls_and_rejects_new_connections_during_shutdown() {
 #[tokio::test]
 async fn fails_calls_when_the_server_stops_and_reconnects_after_a_restart() {
     let (pki, handler) = (QuicTestPki::new(), BenchHandler::default());
-    let server = |handler: &BenchHandler| Server::builder().service(BenchServer::new(handler.clone()));
+    let server = |handler: &BenchHandler| deployed_server().service(BenchServer::new(handler.clone()));
     let first = server(&handler).transport(pki.server_transport()).bind("127.0.0.1:0").await.unwrap();
     let addr = first.local_addr();
     let first = tokio::spawn(first.serve());

@@ -9,7 +9,7 @@ mod connection_end;
 use std::net::SocketAddr;
 
 use rpcnet::{
-    Channel, ConnectError, Server,
+    Channel, ConnectError,
     transport::{
         quic::Quic,
         tls::{
@@ -20,6 +20,7 @@ use rpcnet::{
 };
 use tokio::task::JoinHandle;
 
+use crate::test_server::deployed_server;
 use crate::transport::tls::{DoorClient, DoorHandler, DoorServer};
 
 /// A certificate authority that both ends trust by default.
@@ -55,7 +56,7 @@ fn build_transport(tls: TlsBuilder) -> Quic {
 }
 
 async fn start_server(quic: Quic) -> (SocketAddr, JoinHandle<()>) {
-    let server = Server::builder().service(DoorServer::new(DoorHandler)).transport(quic);
+    let server = deployed_server().service(DoorServer::new(DoorHandler)).transport(quic);
     let server = server.bind("127.0.0.1:0").await.unwrap();
     (server.local_addr().socket_addr().unwrap(), tokio::spawn(server.serve()))
 }

@@ -8,6 +8,7 @@ use rpcnet_cluster::{
 };
 
 use super::*;
+use crate::test_server::deployed_server;
 
 /// Returns the settings that a node would load from its security file, for the memory network.
 fn security(fixture: &TlsTestNetwork, host: u8, identity: &str) -> Security {
@@ -33,7 +34,7 @@ async fn encrypts_cluster_calls_and_authenticates_the_client() {
     let fixture = TlsTestNetwork::new();
     let worker = security(&fixture, 1, "spiffe://prod/worker");
     let server =
-        Server::builder().service(DoorServer::new(DoorHandler)).allow("Door/*", ["spiffe://prod/web"]);
+        deployed_server().service(DoorServer::new(DoorHandler)).allow("Door/*", ["spiffe://prod/web"]);
     let server = server.transport(worker.tls()).bind("10.0.0.1:0").await.unwrap();
     let addr = server.local_addr();
     let _node =
@@ -57,7 +58,7 @@ async fn calls_only_a_server_with_the_identity_that_the_worker_announced() {
     let fixture = TlsTestNetwork::new();
     let worker = security(&fixture, 1, "spiffe://prod/worker");
     let impostor = security(&fixture, 1, "spiffe://prod/web");
-    let server = Server::builder().service(DoorServer::new(DoorHandler)).transport(impostor.tls());
+    let server = deployed_server().service(DoorServer::new(DoorHandler)).transport(impostor.tls());
     let server = server.bind("10.0.0.1:0").await.unwrap();
     let node = node_builder(&fixture, 1, &worker).advertise(server.local_addr()).join().await.unwrap();
     let _serving = tokio::spawn(server.serve());

@@ -8,6 +8,7 @@ use rpcnet::{
 };
 
 use super::*;
+use crate::test_server::deployed_server;
 
 const BILLING_IDENTITY: &str = "spiffe://prod/billing";
 const OPERATOR_IDENTITY: &str = "spiffe://prod/ops/ann";
@@ -121,7 +122,7 @@ async fn does_not_replay_a_response_to_an_unauthorized_client() {
 
 #[tokio::test(start_paused = true)]
 async fn rejects_an_access_rule_for_an_unknown_method() {
-    let server = || rpcnet::Server::builder().service(DoorServer::new(DoorHandler));
+    let server = || deployed_server().service(DoorServer::new(DoorHandler));
     let network = MemoryNetwork::new(1);
     let bind = async |server: ServerBuilder| {
         let bound = server.transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:0").await;
@@ -166,7 +167,7 @@ async fn separates_request_ids_by_client_identity() {
 #[tokio::test(start_paused = true)]
 async fn limits_cache_entries_per_client_identity() {
     let fixture = TlsTestNetwork::new();
-    let mut limits = rpcnet::CacheLimits::default();
+    let mut limits = rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(300));
     (limits.entries_max, limits.caller_percent) = (8, 50);
     let (addr, _serving) = fixture
         .start_server_with(fixture.tls_builder(1, &[SERVER_NAME]), |server| server.cache_limits(limits))
@@ -215,7 +216,7 @@ async fn separates_request_ids_by_the_subject_of_certificates_without_an_identit
             if uses_quic { Arc::new(Quic::new(tls)) } else { Arc::new(tls) }
         };
         let server =
-            Server::builder().service(PaymentsServer::new(PaymentsHandler)).transport(transport("127.0.0.1"));
+            deployed_server().service(PaymentsServer::new(PaymentsHandler)).transport(transport("127.0.0.1"));
         let server = server.bind("127.0.0.1:0").await.unwrap();
         let address = server.local_addr();
         tokio::spawn(server.serve());

@@ -10,6 +10,7 @@ mod remote_registry;
 
 use std::{net::SocketAddr, path::Path};
 
+use crate::test_server::deployed_server;
 use rpcnet::{
     Address, Channel, Server, ServerBuilder,
     prelude::*,
@@ -99,7 +100,7 @@ impl TlsTestNetwork {
         tls: TlsBuilder,
         settings: impl FnOnce(ServerBuilder) -> ServerBuilder,
     ) -> (SocketAddr, JoinHandle<()>) {
-        let server = Server::builder().service(DoorServer::new(DoorHandler)).transport(tls.build().unwrap());
+        let server = deployed_server().service(DoorServer::new(DoorHandler)).transport(tls.build().unwrap());
         let server = settings(server).bind("10.0.0.1:0").await.unwrap();
         (server.local_addr().socket_addr().unwrap(), tokio::spawn(server.serve()))
     }

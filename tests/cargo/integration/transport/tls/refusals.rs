@@ -15,6 +15,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::test_server::deployed_server;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -146,7 +147,7 @@ async fn fails_to_connect_when_only_one_end_uses_tls() {
             .expect_err("connected to a TLS server without TLS");
         assert!(error.to_string().contains(&addr.to_string()), "{error}");
 
-        let server = Server::builder().service(DoorServer::new(DoorHandler));
+        let server = deployed_server().service(DoorServer::new(DoorHandler));
         let server = server.transport(fixture.network.host([10, 0, 0, 3])).bind("10.0.0.3:0").await.unwrap();
         let (addr, _serving) = (server.local_addr(), tokio::spawn(server.serve()));
         let error = connect_error(&addr, fixture.tls_builder(2, &["spiffe://prod/x"])).await;
@@ -178,7 +179,7 @@ async fn restricts_development_certificates_to_the_loopback_interface() {
     let own = fixture.authority.issue([SERVER_NAME, "localhost", "127.0.0.1"]).unwrap();
     let tls =
         Tls::builder().certificate(own.chain, own.key).roots(fixture.authority.roots()).build().unwrap();
-    let server = || Server::builder().service(DoorServer::new(DoorHandler)).transport(tls.clone());
+    let server = || deployed_server().service(DoorServer::new(DoorHandler)).transport(tls.clone());
     let error = server()
         .bind("0.0.0.0:0")
         .await

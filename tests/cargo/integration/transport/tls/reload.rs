@@ -7,6 +7,7 @@ use rpcnet::transport::tls::TlsError;
 
 use super::*;
 use crate::connections::runtimes::stopped_runtime;
+use crate::test_server::deployed_server;
 
 /// A temporary directory for the certificates of one process.
 pub(crate) struct CertificateDir(tempfile::TempDir);
@@ -42,7 +43,7 @@ async fn rotates_the_certificate_authority_without_failed_calls() {
     client_files.write_certificates(&issue(&fixture.authority, "spiffe://prod/x"), &[&old]);
     let server = tls_builder(&fixture, 1, &server_files).build().unwrap();
     let client = tls_builder(&fixture, 2, &client_files).build().unwrap();
-    let bound = Server::builder().service(DoorServer::new(DoorHandler)).transport(server.clone());
+    let bound = deployed_server().service(DoorServer::new(DoorHandler)).transport(server.clone());
     let bound = bound.bind("10.0.0.1:0").await.unwrap();
     let addr = bound.local_addr();
     let _serving = tokio::spawn(bound.serve());

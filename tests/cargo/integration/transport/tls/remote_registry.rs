@@ -6,6 +6,7 @@ use rpcnet::transport::memory::MemoryNetwork;
 use rpcnet_cluster::{ClusterMembership, ResilientClient, WorkerRegistry};
 
 use super::*;
+use crate::test_server::deployed_server;
 
 const NODE_IDENTITY: &str = "spiffe://prod/node";
 const WEB_IDENTITY: &str = "spiffe://prod/web";
@@ -25,7 +26,7 @@ struct ClusterMember {
 /// Starts a node that allows `WEB_IDENTITY` to follow its registry and to call its service.
 async fn start_member(fixture: &TlsTestNetwork, host: u8) -> ClusterMember {
     let tls = tls_builder(fixture, host, NODE_IDENTITY).build().unwrap();
-    let server = Server::builder()
+    let server = deployed_server()
         .transport(tls.clone())
         .service(DoorServer::new(DoorHandler))
         .allow("Door/*", [WEB_IDENTITY]);

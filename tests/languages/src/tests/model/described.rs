@@ -167,8 +167,16 @@ enum Nested {
 #[serde(rename = "Größe/~ 1")]
 struct OddName(i16);
 
-#[rpc_trait(schemars)]
-trait Stock<T> {
+trait StockName {
+    const SERVICE: &'static str;
+}
+
+impl StockName for u32 {
+    const SERVICE: &'static str = "Stock";
+}
+
+#[rpc_trait(schemars, name = T::SERVICE)]
+trait Stock<T: StockName> {
     async fn apply(&self, change: Option<Change>, entry: Entry, nested: Nested) -> Result<OddName>;
     async fn poll(&self, previous: Outcome<String>) -> Result<Outcome<T>>;
 }

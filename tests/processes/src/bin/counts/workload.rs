@@ -111,7 +111,9 @@ impl Workload {
 
         // The buffers of a TCP socket grow with its speed in real time.
         let address = format!("unix:{}", folder.path().join("socket").display());
-        let server = Server::builder().service(ShopServer::new(Echo)).bind(address.clone());
+        let server = Server::builder()
+            .cache_limits(rpcnet::CacheLimits::with_window(std::time::Duration::from_secs(300)));
+        let server = server.service(ShopServer::new(Echo)).bind(address.clone());
         sides.server.spawn(sides.server.block_on(server)?.serve());
 
         let channel = sides.complete(&sides.client, Channel::connect(address))??;

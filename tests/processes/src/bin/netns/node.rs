@@ -6,10 +6,10 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use rpcnet_cluster::{ClusterEvent, ClusterMembership, Node};
+use rpcnet_cluster::{ClusterEvent, ClusterMembership, Node, QuorumRule};
 use tokio::io::AsyncReadExt;
 
-use crate::{BoxResult, ledger};
+use crate::{BoxResult, ledger, namespace_cluster::NODE_COUNT};
 
 /// The arguments of a node.
 #[derive(clap::Args)]
@@ -21,7 +21,8 @@ pub(crate) struct NodeArgs {
 
 pub(crate) async fn run(NodeArgs { bind, state, seeds }: NodeArgs) -> BoxResult<()> {
     let node = ClusterMembership::builder().bind_addr(bind).state_file(state).seeds(seeds).allow_plaintext();
-    let node = node.tag("role", "writer").reconcile(|_| async {
+    let node = node.quorum(QuorumRule::FixedSize(NODE_COUNT.try_into()?));
+    let node = node.cluster_name("ledger").tag("role", "writer").reconcile(|_| async {
         // An error means that the parent process has ended. This process ends too.
         let _ = print_event("reconciled");
     });

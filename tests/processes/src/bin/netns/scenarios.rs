@@ -20,7 +20,7 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const REJOIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// The time before each fault in which the nodes measure the usual response times of their peers.
 const SETTLE_DURATION: Duration = Duration::from_secs(5);
-/// The time in which one half of a split network must lose the quorum.
+/// The time in which a side of a split network must lose the quorum.
 pub(crate) const WRITE_REJECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// The duration of the split after each half has reported the other as failed. Both halves must report the split in this time.
 const SPLIT_DURATION: Duration = Duration::from_secs(10);
@@ -149,8 +149,7 @@ async fn one_way(cluster: &mut NamespaceCluster) -> BoxResult<Comparison> {
     Ok(expect_none("one-way", "failed", failed))
 }
 
-/// Splits the cluster into halves. The half with the lowest node id keeps the quorum. The other half must reject writes but serve
-/// reads.
+/// Splits the cluster into halves. Neither has the quorum, so both must reject writes but serve reads.
 async fn half_split(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<[Comparison; 6]> {
     let (detection_range, convergence_range) = (
         simulated_range("half-split", seeds, full_detection_time)?,
@@ -165,11 +164,9 @@ async fn half_split(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<[Co
         .ok_or("some nodes reject writes before the split")?;
     let started_at = cluster.reset_events();
     cluster.network.set_bridge_link(false)?;
-    let (first_half, second_half) = (1..=NODE_COUNT / 2, NODE_COUNT / 2 + 1..=NODE_COUNT);
     let rejected_at = cluster
         .wait_until(WAIT_TIMEOUT, |cluster| {
-            cluster.all_ledgers_are(first_half.clone(), NodeEventKind::LedgerReadOnly)
-                || cluster.all_ledgers_are(second_half.clone(), NodeEventKind::LedgerReadOnly)
+            cluster.all_ledgers_are(1..=NODE_COUNT, NodeEventKind::LedgerReadOnly)
         })
         .await;
     let sees_half =
@@ -196,14 +193,11 @@ async fn half_split(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<[Co
     Ok([
         compare_duration(
             "half-split",
-            "one half refuses writes",
+            "both halves refuse writes",
             duration_since(started_at, rejected_at),
             ExpectedValue::DurationMax(WRITE_REJECTION_TIME_MAX),
         ),
-        violations(
-            "not one half that writes, and both told",
-            writable.abs_diff(NODE_COUNT / 2) + reports.abs_diff(NODE_COUNT),
-        ),
+        violations("nodes that write, or report no partition", writable + reports.abs_diff(NODE_COUNT)),
         violations("reads refused", unreadable),
         compare_duration(
             "half-split",

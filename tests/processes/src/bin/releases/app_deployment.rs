@@ -27,7 +27,7 @@ const LAST_PHASE: usize = 4;
 const REPLAYS: usize = 8;
 
 /// No record and no claim expires during the run, also on a busy machine.
-const STORE_SETTINGS: &str = "window=1h&lease=30s&timeout=30s";
+const STORE_SETTINGS: &str = "window=1h&lease=30s&timeout=30s&may_lose_writes=true";
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn roll_with_redis(release: &str, released_program: &Path) -> Result<()> {

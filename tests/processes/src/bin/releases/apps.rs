@@ -1,6 +1,6 @@
 //! The processes of one shop, each with its version.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, process::Command};
 
 use rpcnet::Result;
 use rpcnet_tests::{rolling::NodeProcess, secrets::write_secrets};
@@ -37,30 +37,56 @@ impl<'a> Apps<'a> {
     }
 
     /// A `version` that ends with the commit of the release runs its program, and any other the current code.
+    ///
+    /// The release runs without a cluster name, and the current code with the name that the upgrade page gives it.
     pub(crate) fn start(&mut self, label: &'static str, version: &str) -> Result<()> {
+        let cluster = if version.ends_with(self.release) { "" } else { "rpcnet" };
+        let arguments = self.arguments_of_env(label, version, cluster)?;
+        let process = NodeProcess::start(Path::new("env"), arguments.iter().map(String::as_str))?;
+
+        self.processes.insert(label, process);
+        Ok(())
+    }
+
+    /// Returns an error unless a worker with this cluster name ends at its start, and prints `advice`.
+    pub(crate) fn check_refusal(
+        &self,
+        label: &str,
+        version: &str,
+        cluster: &str,
+        advice: &str,
+    ) -> Result<()> {
+        let output = Command::new("env").args(self.arguments_of_env(label, version, cluster)?).output()?;
+
+        if output.status.success() || !String::from_utf8_lossy(&output.stderr).contains(advice) {
+            return Err(
+                format!("a worker of the cluster {cluster:?} must end with `{advice}`: {output:?}").into()
+            );
+        }
+        Ok(())
+    }
+
+    fn arguments_of_env(&self, label: &str, version: &str, cluster: &str) -> Result<Vec<String>> {
         let folder = self.ledger.folder.to_string_lossy();
         let role = if label == WEB { "client" } else { "worker" };
         let seeds = Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address));
         let program =
             if version.ends_with(self.release) { self.released_program } else { &std::env::current_exe()? };
 
-        let arguments = [
-            "-i",
-            &format!("RPCNET_LABEL={label}"),
-            &format!("RPCNET_TAGS=name={label}"),
-            &format!("RPCNET_SEEDS={}", seeds.join(",")),
-            &format!("RPCNET_SECURITY={folder}/{role}/security.toml"),
-            &format!("RPCNET_STORE={}", self.store_url),
-            &format!("RUST_LOG={}", std::env::var("RUST_LOG").as_deref().unwrap_or("error")),
-            &program.to_string_lossy(),
-            APP_ARG,
-            &folder,
-            version,
-        ];
-        let process = NodeProcess::start(Path::new("env"), arguments.into_iter())?;
-
-        self.processes.insert(label, process);
-        Ok(())
+        Ok(vec![
+            "-i".to_owned(),
+            format!("RPCNET_CLUSTER={cluster}"),
+            format!("RPCNET_LABEL={label}"),
+            format!("RPCNET_TAGS=name={label}"),
+            format!("RPCNET_SEEDS={}", seeds.join(",")),
+            format!("RPCNET_SECURITY={folder}/{role}/security.toml"),
+            format!("RPCNET_STORE={}", self.store_url),
+            format!("RUST_LOG={}", std::env::var("RUST_LOG").as_deref().unwrap_or("error")),
+            program.to_string_lossy().into_owned(),
+            APP_ARG.to_owned(),
+            folder.into_owned(),
+            version.to_owned(),
+        ])
     }
 
     pub(crate) fn stop(&mut self, label: &str) -> Result<()> {

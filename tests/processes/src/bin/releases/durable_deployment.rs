@@ -52,7 +52,7 @@ fn run_shop(
     scenario: fn(&mut Shop<'_>) -> Result<String>,
 ) -> Result<()> {
     let postgres = TestPostgres::spawn();
-    let url = format!("{}&window={window}&{STORE_SETTINGS}", postgres.url());
+    let url = format!("{}&window={window}&may_lose_writes=true&{STORE_SETTINGS}", postgres.url());
 
     let mut apps = Apps::new(release, released_program, &url)?;
     apps.start("payment-1", release)?;
@@ -79,6 +79,10 @@ impl Shop<'_> {
         self.apps.start(first, released)?;
         self.apps.start(WEB, self.release)?;
         self.open_orders(first)?;
+
+        // Workers that do not follow the upgrade page stall the rollout, and the old one keeps serving.
+        self.apps.check_refusal(second, DURABLE, "", "RPCNET_CLUSTER=NAME")?;
+        self.apps.check_refusal(second, DURABLE, "shop", "the cluster \"rpcnet\" has opened it last")?;
 
         self.apps.start(second, DURABLE)?;
         self.open_orders(second)?;

@@ -57,6 +57,10 @@ impl Shop {
     fn draw(cluster: &TestCluster, random: &mut Rng) -> Self {
         let mut stores =
             TIERS.map(|tier| Some(if random.bool() { cluster.store() } else { TestStore::new(tier) }));
+        for store in stores.iter().flatten() {
+            store.set_window(Duration::from_secs(5 * 60));
+        }
+
         if random.u8(..4) == 0 {
             stores[random.usize(1..TIERS.len())] = None;
         }

@@ -25,8 +25,8 @@ pub(super) fn replaced(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script
     script.then(secs(30), ScriptAction::RequireConvergence)
 }
 
-/// The majority of a split shrinks slowly to one node, which may be draining. The minority sees a successor of each killed node, and must
-/// not get a second quorum. With a fixed size, the quorum moves to that side.
+/// The majority of a split shrinks slowly to one node, which may be draining. The minority gets a successor of each killed node. With a
+/// fixed size, the quorum moves to that side.
 pub(super) fn replaced_in_split(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
     let count = rng.usize((nodes / 2 + 1).min(nodes - 1)..nodes);
     let mut majority = random_nodes(rng, nodes, count);

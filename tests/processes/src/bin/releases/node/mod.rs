@@ -49,6 +49,7 @@ pub(crate) async fn main() -> Result<()> {
 
     let security = Security::from_file(folder.join(role).join("security.toml"))?;
     let node = ClusterMembership::builder()
+        .cluster_name("rpcnet")
         .seeds(seeds)
         .security(&security)
         .state_file(folder.join(label))
@@ -67,8 +68,8 @@ async fn run_worker(node: ClusterMembershipBuilder, security: &Security, folder:
     let mut settings = RedisSettings::default();
     // The clients repeat payments of the whole run.
     settings.limits.window = Duration::from_secs(3600);
-    let store =
-        RedisStore::connect(&format!("redis+unix://{}", folder.join("redis").display()), settings).await?;
+    let url = format!("redis+unix://{}?may_lose_writes=true&owner=rpcnet", folder.join("redis").display());
+    let store = RedisStore::connect(&url, settings).await?;
 
     // Both ends have the same types, so a request in JSON means that the fingerprint of its method has changed.
     let count_json = AuthorizeLayer::new(|request| {

@@ -12,7 +12,7 @@ pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The default windows of Redis and of PostgreSQL, and one that covers each outage.
+/// Two windows that an outage can exceed, and one that covers each outage.
 const WINDOWS: [Duration; 3] = [Duration::from_secs(5 * 60), HOUR, DAY.saturating_mul(2)];
 
 /// The orders start within this time.

@@ -88,9 +88,16 @@ impl Shop {
             failing_queries_below: Mutex::default(),
             call_started: Notify::new(),
         };
+
+        // Shorter than the outages of the scenarios.
+        let stores = TIERS.map(TestStore::new);
+        for store in &stores {
+            store.set_window(Duration::from_secs(5 * 60));
+        }
+
         Self {
             cluster: TestCluster::new(seed),
-            stores: TIERS.map(TestStore::new),
+            stores,
             release: Cell::new(Release { version: Release::WITH_COUPON, has_bug: false }),
             state: Arc::new(state),
             has_gossip,

@@ -120,6 +120,7 @@ fn add_store(server: ServerBuilder, run: &Run, worker: usize) -> ServerBuilder {
         Records::SharedStore => run.shared_store.clone(),
     };
 
+    store.set_window(limits.window);
     // The checker expects that a call takes the time of its handler.
     store.set_latency(Duration::ZERO);
     server.store(store)

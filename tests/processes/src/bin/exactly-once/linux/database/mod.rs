@@ -65,7 +65,8 @@ pub(super) async fn add_store(
     Ok(match kind {
         StoreKind::Memory => server,
         StoreKind::Redb => {
-            server.store(RedbStore::open(folder.join("records.redb"), CacheLimits::default())?)
+            let limits = CacheLimits::with_window(std::time::Duration::from_secs(300));
+            server.store(RedbStore::open(folder.join("records.redb"), limits)?)
         }
         StoreKind::Redis | StoreKind::RedisSentinel | StoreKind::RedisCluster => {
             server.store(redis::open_store(&url()?).await?)

@@ -27,6 +27,7 @@ pub(super) const SCENARIO: ProcessScenario = ProcessScenario {
     run: |_| Box::pin(async { run().await.map_err(|error| error.to_string()) }),
 };
 
+const CLUSTER: &str = "shop";
 const WORKERS: usize = 3;
 const SLOTS: usize = 2;
 /// The time after which a process or a subscription counts as hanging.
@@ -64,6 +65,7 @@ impl Worker {
         let seeds = Vec::from_iter(others.iter().map(|other| other.gossip_addr.as_str()));
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--app").arg(folder.join("log"));
+        command.env("RPCNET_CLUSTER", CLUSTER).env("RPCNET_STORE", "memory?window=5min");
         command.env("RPCNET_SECURITY", folder.join("worker/security.toml"));
         command.env("RPCNET_SEEDS", seeds.join(",")).env("RUST_LOG", "error");
 
@@ -95,7 +97,11 @@ async fn run() -> rpcnet::Result<Report> {
     }
 
     let security = folder.join("client/security.toml").display().to_string();
-    let caller = App::from_vars([("RPCNET_SECURITY", &*security), ("RPCNET_SEEDS", &*workers[0].rpc_addr)])?;
+    let caller = App::from_vars([
+        ("RPCNET_CLUSTER", CLUSTER),
+        ("RPCNET_SECURITY", &*security),
+        ("RPCNET_SEEDS", &*workers[0].rpc_addr),
+    ])?;
     let traffic = Traffic::start(caller.connect().await?);
 
     let mut failed_drains = 0;

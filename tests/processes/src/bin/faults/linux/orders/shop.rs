@@ -23,6 +23,8 @@ use super::worker::STORE_VARIABLE;
 
 pub(super) const REPLICAS: usize = 2;
 
+const CLUSTER: &str = "shop";
+
 pub(super) struct Shop {
     database_url: String,
     redis: Option<ChildProcess>,
@@ -59,7 +61,11 @@ impl Shop {
 
         for number in 0..CUSTOMERS as usize {
             let security = security_file(shop.folder.path(), "customer", number);
-            let settings = App::from_vars([("RPCNET_SECURITY", security), ("RPCNET_SEEDS", shop.seed())])?;
+            let settings = App::from_vars([
+                ("RPCNET_CLUSTER", CLUSTER.to_owned()),
+                ("RPCNET_SECURITY", security),
+                ("RPCNET_SEEDS", shop.seed()),
+            ])?;
             shop.customers.push(settings.join().await?);
         }
         Ok(shop)
@@ -91,9 +97,13 @@ impl Shop {
         command.arg("--shop").arg(&self.database_url);
         command.env("RPCNET_SECURITY", security_file(self.folder.path(), name, number));
         if self.redis.is_some() {
-            command.env(STORE_VARIABLE, format!("redis+unix://{}", self.path("redis").display()));
+            let socket = self.path("redis");
+            command.env(
+                STORE_VARIABLE,
+                format!("redis+unix://{}?window=5m&may_lose_writes=true", socket.display()),
+            );
         }
-        command.env("RPCNET_LABEL", format!("{name}-{number}"));
+        command.env("RPCNET_CLUSTER", CLUSTER).env("RPCNET_LABEL", format!("{name}-{number}"));
         command.env("RPCNET_SEEDS", self.seed()).env("RUST_LOG", "off");
         Ok((command, number))
     }

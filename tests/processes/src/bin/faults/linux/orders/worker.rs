@@ -54,6 +54,7 @@ async fn serve(args: &Args) -> rpcnet::Result<()> {
     if std::env::var_os(STORE_VARIABLE).is_none() {
         let mut store_settings = PostgresSettings::default();
         store_settings.lossless = args.lossless;
+        store_settings.may_lose_writes = !args.lossless;
 
         let records = store.insert(PostgresStore::connect(&args.database_url, store_settings).await?).clone();
         settings = settings.with_server(|server| server.store(records));

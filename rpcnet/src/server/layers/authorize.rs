@@ -1,6 +1,7 @@
 //! A layer that authorizes the calls to a server.
 
 use std::{
+    any::Any,
     fmt,
     sync::Arc,
     task::{Context, Poll},
@@ -8,10 +9,10 @@ use std::{
 
 use tower::{Layer, Service};
 
-use super::{BoxError, ResponseFuture, ServerRequest};
+use super::server_request::ServerRequest;
 use crate::{
-    base::{Executed, Status},
-    call::{ExecutionTracker, Response},
+    base::{Executed, MissingSetting, Status},
+    call::{BoxError, ExecutionTracker, Response, ResponseFuture},
 };
 
 /// Authorizes the calls to a server with a function. Calls for which it returns an error are rejected before their arguments are
@@ -42,6 +43,7 @@ use crate::{
 #[derive(Clone)]
 pub struct AuthorizeLayer {
     authorize: Arc<AuthorizeFn>,
+    missing: Option<MissingSetting>,
 }
 
 type AuthorizeFn = dyn Fn(&mut ServerRequest) -> Result<(), Status> + Send + Sync;
@@ -50,7 +52,19 @@ impl AuthorizeLayer {
     /// Creates a layer that calls `authorize` for each call. The caller gets the returned status with [`Executed::No`], whatever
     /// the status says.
     pub fn new(authorize: impl Fn(&mut ServerRequest) -> Result<(), Status> + Send + Sync + 'static) -> Self {
-        Self { authorize: Arc::new(authorize) }
+        Self { authorize: Arc::new(authorize), missing: None }
+    }
+
+    /// Keeps a server with this layer from starting. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacking(self, setting: MissingSetting) -> Self {
+        Self { missing: Some(setting), ..self }
+    }
+
+    /// Returns the setting that a layer of any type lacks.
+    pub(crate) fn missing_setting_of(layer: &dyn Any) -> Option<MissingSetting> {
+        layer.downcast_ref::<Self>()?.missing.clone()
     }
 }
 
