@@ -1,6 +1,4 @@
 //! Selects how a connection verifies its server. Unlike libpq, sqlx ignores the root file unless `sslmode` starts with `verify-`.
-//!
-//! sqlx always trusts the roots of the system too, and has no way to turn them off.
 
 use std::{env, fs::File, net::IpAddr};
 
@@ -81,8 +79,9 @@ pub(super) fn select_mode(
 
     let mode = match options.get_ssl_mode() {
         _ if verifies_by_default && !stated.has_mode => PgSslMode::VerifyFull,
-        PgSslMode::Prefer if has_roots_for_host => PgSslMode::VerifyCa,
-        PgSslMode::Require if roots.is_some() => PgSslMode::VerifyCa,
+        mode if roots == Some(Roots::System) => mode,
+        PgSslMode::Prefer if has_roots_for_host => mode_for_root_file(&options),
+        PgSslMode::Require if roots.is_some() => mode_for_root_file(&options),
         mode => mode,
     };
     let options = options.ssl_mode(mode);
@@ -106,14 +105,20 @@ pub(super) fn select_mode(
     }
 }
 
-/// Returns the options of the application's pool, with `require` as in libpq.
+/// Returns the options of the application's pool, with the root file in effect for `require`.
 pub(super) fn with_root_file(options: &PgConnectOptions) -> PgConnectOptions {
     match options.get_ssl_mode() {
         PgSslMode::Require if roots_of(options).is_some_and(|roots| roots != Roots::System) => {
-            options.clone().ssl_mode(PgSslMode::VerifyCa)
+            options.clone().ssl_mode(mode_for_root_file(options))
         }
         _ => options.clone(),
     }
+}
+
+/// libpq checks only the authority here. sqlx always trusts the roots of the system beside those of the file, so without a check of the
+/// name, each owner of a public certificate could pose as a remote database.
+fn mode_for_root_file(options: &PgConnectOptions) -> PgSslMode {
+    if is_remote(options) { PgSslMode::VerifyFull } else { PgSslMode::VerifyCa }
 }
 
 fn roots_of(options: &PgConnectOptions) -> Option<Roots> {
@@ -197,9 +202,10 @@ mod tests {
             ("db/orders", "Prefer"),
             ("db/orders?sslmode=require", "Require"),
             ("db/orders?sslmode=require&sslrootcert=", "Require"),
-            ("db/orders?sslmode=require&sslrootcert=FILE", "VerifyCa"),
-            ("db/orders?sslmode=require&ssl-ca=FILE", "VerifyCa"),
-            ("db,localhost/orders?sslrootcert=FILE", "VerifyCa VerifyCa"),
+            ("db,localhost/orders?sslmode=require&sslrootcert=FILE", "VerifyFull VerifyCa"),
+            ("db/orders?sslmode=require&ssl-ca=FILE", "VerifyFull"),
+            ("db,localhost/orders?sslrootcert=FILE", "VerifyFull VerifyCa"),
+            ("db/orders?sslmode=verify-ca&sslrootcert=FILE", "VerifyCa"),
             ("db/orders?sslrootcert=FILE&host=/run/postgresql", "Prefer"),
             ("db/orders?sslmode=disable&sslrootcert=missing", "Disable"),
         ] {

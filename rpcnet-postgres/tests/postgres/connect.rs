@@ -450,6 +450,7 @@ async fn the_environment_sets_the_verification_of_the_store_and_the_leases() {
         fs::write(&file, pem).unwrap();
         file
     });
+    let public = ("SSL_CERT_FILE", ours.path().to_str().unwrap());
     let [ours, theirs] = [&ours, &theirs].map(|file| ("PGSSLROOTCERT", file.path().to_str().unwrap()));
     let (secured, require) = (("RPCNET_SECURITY", "security.toml"), ("PGSSLMODE", "require"));
 
@@ -460,7 +461,10 @@ async fn the_environment_sets_the_verification_of_the_store_and_the_leases() {
         ("0.0.0.0", &[secured, require], true),
         ("0.0.0.0", &[("PGSSLMODE", "verify_full")], false),
         ("0.0.0.0", &[theirs], false),
-        ("0.0.0.0", &[ours], true),
+        // A public authority has issued the certificate, for another host.
+        ("0.0.0.0", &[public, theirs], false),
+        ("0.0.0.0", &[public, require, theirs], false),
+        ("0.0.0.0", &[("PGSSLMODE", "verify-ca"), ours], true),
         ("localhost", &[secured, theirs], true),
         ("localhost", &[require, theirs], false),
         ("localhost", &[require, ours], true),
