@@ -19,8 +19,8 @@ pub(crate) enum DatabaseError {
     Connection(io::ErrorKind),
     #[error(
         "the TLS handshake with PostgreSQL failed: add `sslrootcert=FILE` to the URL, with the certificate of the database's authority; \
-         a remote host must also be a name in the database's certificate, unless you set `sslmode=verify-ca`, which accepts each public \
-         certificate too; `sslmode=require` without `sslrootcert` encrypts without a check"
+         with that file or RPCNET_SECURITY, a remote host gets `verify-full`, and must also be a name in the database's certificate; \
+         `sslmode=verify-ca` ignores the name, but accepts each public certificate too; `sslmode=require` without `sslrootcert` encrypts without a check"
     )]
     Tls,
     #[error(
