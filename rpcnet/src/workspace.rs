@@ -11,7 +11,7 @@ use crate::Address;
 pub use crate::{
     base::WaitLimit,
     call::{AttemptTerms, DeadlineOrigin, Failure, FailureKind, Reply},
-    client::probe::ConnectionProbe,
+    client::{nested::UntypedCall, probe::ConnectionProbe},
     codec::Codecs,
     streaming::replay::ReplayableBody,
 };

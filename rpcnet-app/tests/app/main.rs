@@ -34,6 +34,7 @@ mod platforms;
 mod quiet_log;
 mod quorum;
 mod readiness;
+mod recorded_errors;
 mod resume;
 mod routes;
 mod safe_start;

@@ -10,7 +10,7 @@ use rpcnet::{
     CallError, CallInvoker, CallOptions, Identity, MethodLayout, Request, Response, ServerHandle, Status,
     layer::BearerLayer,
     metrics::CallTimer,
-    workspace::{Codecs, Destination, SentRequests},
+    workspace::{Codecs, Destination, SentRequests, UntypedCall},
 };
 use tokio::time::Instant;
 
@@ -342,7 +342,8 @@ impl ResilientClient {
     /// See [`CallError`]. [`FailedAttempts::from_status`](crate::FailedAttempts::from_status) returns the attempts of a
     /// failed call.
     pub async fn call(&self, name: &str, payload: impl Into<Bytes>) -> Result<Bytes, CallError> {
-        let response = self.invoke(Request::untyped(name, payload, self.options.clone())).await?;
+        let request = Request::untyped(name, payload, self.options.clone());
+        let response = UntypedCall::start(self, &request).run(|| self.invoke(request)).await?;
         response.into_result()
     }
 
@@ -363,7 +364,8 @@ impl ResilientClient {
         payload: impl Into<Bytes>,
     ) -> (Result<Bytes, CallError>, CallReport) {
         let request = Request::untyped(name, payload, self.options.clone());
-        let (outcome, report) = self.run_with_report(request).await;
+        let (outcome, report) =
+            UntypedCall::start(self, &request).run_with(|| self.run_with_report(request)).await;
         let result = outcome.map_err(CallError::from).and_then(Response::into_result);
         (result, report)
     }

@@ -299,9 +299,11 @@ pub enum Reason {
     /// The method did not run. Allow the client on the server, with [`ServerBuilder::allow`](crate::ServerBuilder::allow) or in
     /// the layer that rejected the call.
     PermissionDenied,
-    /// An earlier call with this request id was aborted, or it panicked. It is unknown what it changed.
+    /// A run with this request id was aborted, has panicked, or has failed after a nested write without a response. It is unknown
+    /// what it changed.
     ///
-    /// The method may have run in part and does not run again. Check the data that it changes before you send a new request id.
+    /// The method may have run in part. With [`Code::Unavailable`], it has `on_unknown = "rerun"`: retry with the same request id.
+    /// Otherwise it does not run again: check the data that it changes before you send a new request id.
     OutcomeUnknown,
     /// The call is a retry, and its first attempt is older than the records of the server.
     ///

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::{
     DrainNotice, HttpCaller, KeyedExecution, PeerInfo, RetryHistory,
+    missing_results::MissingResult,
     nested_time::NestedTime,
     peer::{hash, origin_of},
     response::ResponseExtras,
@@ -246,6 +247,12 @@ impl Context {
         CURRENT.try_with(Clone::clone).ok()
     }
 
+    /// Like [`current`](Self::current), for the handler of a keyed method.
+    #[inline]
+    pub(crate) fn current_if_keyed() -> Option<Self> {
+        CURRENT.try_with(|current| current.running_request().is_some().then(|| current.clone())).ok()?
+    }
+
     /// Returns the IP address and port of the client.
     ///
     /// It is `None` for a call in the same process, and for a transport without such addresses, such as Unix domain sockets.
@@ -359,6 +366,11 @@ impl Context {
         self.inner.running_request.get().map(|request| &**request)
     }
 
+    /// Returns the most serious of the results that the nested calls of a keyed handler lack.
+    pub(crate) fn missing_result(&self) -> Option<MissingResult> {
+        self.running_request()?.missing_results().lock().most_serious()
+    }
+
     pub(crate) fn set_running_request(&self, request: impl KeyedExecution) {
         // This cannot fail, because a call runs only once.
         let _ = self.inner.running_request.set(Box::new(request));
@@ -368,9 +380,9 @@ impl Context {
     /// unchanged.
     ///
     /// A client of a cluster then tries another worker, unless the call is routed or a marked retry. A keyed method that
-    /// returns such an error leaves no record, and a retry with the same request id runs it again. Any other error is recorded
-    /// like a response, and retries get the same error until the record expires. The mark has no effect if the method returns `Ok`,
-    /// panics, or returns after its [deadline](Self::deadline).
+    /// returns such an error leaves no record, and a retry with the same request id runs it again. The mark has no effect if the
+    /// method returns `Ok`, panics, or returns after its [deadline](Self::deadline). A keyed method also ignores it after a nested
+    /// write that may have run and has no response: its caller then gets `OutcomeUnknown`.
     ///
     /// **Return the error immediately.** If the handler continues and changes data, a retry can repeat the change. For the error of a
     /// nested call, use [`not_executed_if_rejected`](Self::not_executed_if_rejected).
@@ -410,8 +422,8 @@ impl Context {
     /// This includes an error that the called method has marked as not executed, unless another nested write has returned an error
     /// of its own. For several writes, use [`run_step`](Self::run_step).
     ///
-    /// With a plain `?`, a keyed method would record an error such as "no worker" as its result, and each retry would get it. Use
-    /// this method for a nested call before which the handler has changed nothing:
+    /// With a plain `?`, a keyed method without `on_unknown = "rerun"` would record an error such as "no worker" as its result, and
+    /// each retry would get it. Use this method for a nested call before which the handler has changed nothing:
     ///
     /// ```
     /// # use rpcnet::prelude::*;

@@ -2,8 +2,10 @@
 
 use std::{any::Any, fmt};
 
+use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
 
+use super::{FinalErrors, missing_results::MissingResults};
 use crate::base::Status;
 
 /// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
@@ -19,6 +21,12 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
 
     /// Returns the `ClaimedRecord` of a request whose record is in a store.
     fn store_record(&self) -> Option<&dyn Any>;
+
+    /// Returns the nested calls of this run that have no result.
+    fn missing_results(&self) -> &Mutex<MissingResults>;
+
+    /// Returns the errors that this run has marked as final.
+    fn final_errors(&self) -> &FinalErrors;
 
     /// Warns if the handler cannot have the metadata of its call.
     fn handle_metadata_read(&self) {}

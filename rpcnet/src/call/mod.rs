@@ -10,6 +10,7 @@
 //! | `attempt` | the terms and the outcome of one attempt of a cluster client |
 //! | `request_ids`, `sent_requests`, `generated_ids`, `retry_history` | create request ids, and track their retries |
 //! | `execution_tracker`, `nested_outcome`, `nested_time` | show a layer or a handler whether its calls have run, and for how long |
+//! | `missing_results`, `final_errors`, `json_form` | show whether a keyed handler has decided its error |
 //! | `step_call` | passes a call to its step |
 
 mod attempt;
@@ -18,9 +19,12 @@ mod deadline;
 mod drain_notice;
 #[cfg(feature = "tower")]
 mod execution_tracker;
+mod final_errors;
 pub(crate) mod generated_ids;
 mod http_caller;
+pub(crate) mod json_form;
 mod keyed_execution;
+pub(crate) mod missing_results;
 pub(crate) mod nested_outcome;
 pub(crate) mod nested_time;
 mod options;
@@ -51,6 +55,7 @@ pub use self::{
 pub(crate) use self::{
     context::Cancellation,
     drain_notice::{DrainNotice, GracePeriod},
+    final_errors::FinalErrors,
     keyed_execution::KeyedExecution,
     peer::PeerInfo,
     request_ids::{ChannelHistory, SentAttempt},

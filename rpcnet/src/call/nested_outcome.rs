@@ -19,6 +19,8 @@ pub(crate) struct Attempts {
     /// Whether a method has marked its error as not executed.
     pub(crate) was_rejected: bool,
     pub(crate) may_have_run: bool,
+    /// Whether a method has returned a response without that mark.
+    pub(crate) has_result: bool,
 }
 
 /// The failures of a handler's nested calls outside of steps.
@@ -29,7 +31,7 @@ pub(crate) struct NestedFailures {
     /// A call has ended with such an error, and none of its attempts has run.
     pub(super) has_rejected_error: bool,
     /// A write has returned an error, and may have run.
-    pub(super) has_executed_error: bool,
+    pub(crate) has_executed_error: bool,
     /// The last call of a `resume` method has failed in a way that can pass.
     pub(crate) stream_may_open_later: bool,
 }
@@ -49,6 +51,7 @@ impl Attempts {
         let add = |earlier: Self| Self {
             was_rejected: earlier.was_rejected || is_rejected,
             may_have_run: earlier.may_have_run || may_have_run,
+            has_result: earlier.has_result || !is_rejected && status.is_none(),
         };
 
         match options.step().map(|call| call.attempts.lock()) {

@@ -9,6 +9,7 @@
 //! | `invoker`, `any_channel` | the trait, and an implementation that hides the type of another one |
 //! | `channel` | the reconnects of a channel, and its `connections` per runtime |
 //! | `connect`, `connection`, `in_flight`, `capacity`, `probe` | one connection, and its running and waiting calls |
+//! | `nested` | reports the calls of a keyed handler to its context |
 //! | `requests` | the client of an operator |
 
 pub(crate) mod any_channel;
@@ -18,6 +19,7 @@ pub(crate) mod connect;
 mod connection;
 mod in_flight;
 pub(crate) mod invoker;
+pub(crate) mod nested;
 pub(crate) mod probe;
 pub(crate) mod requests;
 pub(crate) mod resume;

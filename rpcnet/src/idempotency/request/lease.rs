@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Reason, ResponseKind, Status, log_limit::error_due, task},
-    call::{Context, Response},
+    call::{Context, FinalErrors, Response},
     idempotency::{
         interface::{Claim, ClaimedRecord, RecordStore},
         values::{RecordId, RequestOutcome, StoreError, StoredResponse},
@@ -35,14 +36,22 @@ pub(crate) struct ExecutionLease {
     pub(super) record: RecordId,
     pub(super) request_id: Uuid,
     pub(crate) is_rerun: bool,
-    /// Whether the handler has marked its error as not executed.
-    marked_not_executed: bool,
-    /// Whether a retry continues the request, although its caller gets the error of the handler.
-    pub(crate) stays_unfinished: bool,
+    pub(crate) end: RunEnd,
     /// The claim in the store, if the record is there.
     store_lease: Option<StoreLease>,
     /// Whether the outcome has not been reported yet.
     outcome_pending: bool,
+}
+
+/// The meaning of the result of a run for its request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RunEnd {
+    /// A response is recorded, and each retry gets it. A status shows itself whether the method has run.
+    Decided,
+    /// The handler has failed, and has changed nothing. A retry runs as a new request.
+    NotExecuted,
+    /// The handler has run, and the request has no result. A retry runs only with `on_unknown = "rerun"`.
+    Undecided,
 }
 
 /// A request's claim in the store.
@@ -63,8 +72,7 @@ impl ExecutionLease {
             record,
             request_id,
             is_rerun,
-            marked_not_executed: false,
-            stays_unfinished: false,
+            end: RunEnd::Decided,
             store_lease: records.store.clone().map(|store| StoreLease { store, fence: None, renewal: None }),
             outcome_pending: true,
         }
@@ -107,12 +115,9 @@ impl ExecutionLease {
             record: self.record,
             is_rerun: self.is_rerun,
             store_record: self.store_record(),
+            missing_results: Mutex::default(),
+            final_errors: FinalErrors::default(),
         }
-    }
-
-    /// Does not record the error that the handler returns: the handler has reported that it changed nothing.
-    pub(crate) fn mark_not_executed(&mut self) {
-        self.marked_not_executed = true;
     }
 
     /// Returns the status for the caller of a request that was rejected before its handler started. If an earlier
@@ -127,12 +132,17 @@ impl ExecutionLease {
     pub(crate) fn complete(mut self, now: Instant, result: Result<StoredResponse, &Status>) {
         let outcome = self.outcome_for(&result);
         let shared_result = match result {
-            Ok(response) if self.stays_unfinished => Ok((response, Executed::Yes)),
+            Ok(response) if self.end == RunEnd::Undecided => Ok((response, Executed::Yes)),
             // Also in a rerun: a step would take an error without the mark for the recorded result.
             Ok(response) => Ok((response, outcome.executed())),
             Err(status) if status.executed() == Executed::No => Err(statuses::original_rejected()),
-            // A retry can still find the response in the store, or complete the steps.
-            Err(status) if matches!(status.reason(), Reason::StoreUnavailable | Reason::StepIncomplete) => {
+            // A retry can still find the response in the store, or continue the request. The status names the cause.
+            Err(status)
+                if matches!(
+                    status.reason(),
+                    Reason::StoreUnavailable | Reason::StepIncomplete | Reason::OutcomeUnknown
+                ) =>
+            {
                 Err(status.clone())
             }
             Err(_) => Err(statuses::outcome_unknown(self.request_id)),
@@ -142,10 +152,10 @@ impl ExecutionLease {
 
     /// Derives the outcome of the request from the result of its handler.
     fn outcome_for(&self, result: &Result<StoredResponse, &Status>) -> RequestOutcome {
-        let outcome = match result {
-            _ if self.stays_unfinished => RequestOutcome::Unknown,
-            Ok(response) if self.marked_not_executed && response.is_error() => RequestOutcome::NotExecuted,
-            _ => RequestOutcome::from_result(result),
+        let outcome = match self.end {
+            RunEnd::Decided => RequestOutcome::from_result(result),
+            RunEnd::NotExecuted => RequestOutcome::NotExecuted,
+            RunEnd::Undecided => RequestOutcome::Unknown,
         };
         match outcome {
             // It did not run this time, but the outcome of the earlier run is still unknown.
@@ -175,38 +185,33 @@ impl ExecutionLease {
         task::spawn_in(renewal, claim.renew_periodically(interval).in_current_span());
     }
 
-    /// Returns the result of the call, given that of its handler and the end of its transaction.
+    /// Corrects the result of a handler by the end of its transaction. Returns `Some` if that has committed the result.
     pub(crate) async fn apply_report(
         &mut self,
         context: &Context,
-        result: Result<Response, Status>,
-    ) -> Result<Response, Status> {
-        let taken = ClaimedRecord::of_handler(context).filter(|claimed| claimed.is_taken());
-        let Some((claimed, claim)) = taken.and_then(|claimed| Some((claimed, self.held_claim()?))) else {
-            return result;
-        };
+        result: &mut Result<Response, Status>,
+    ) -> Option<RunEnd> {
+        let claimed = ClaimedRecord::of_handler(context).filter(|claimed| claimed.is_taken())?;
+        let claim = self.held_claim()?;
 
-        let has_succeeded = matches!(&result, Ok(response) if response.kind == ResponseKind::Ok);
+        let has_succeeded = matches!(result, Ok(response) if response.kind == ResponseKind::Ok);
         let outcome = match claimed.reported_outcome() {
             // Boxed, so that the rare case does not enlarge the future of each call.
             None => Box::pin(claim.read_commit(has_succeeded)).await,
             reported => reported,
         };
 
-        match outcome {
-            None => result,
-            Some(RequestOutcome::Responded(response)) => {
+        match outcome? {
+            RequestOutcome::Responded(response) => {
                 // The claim has ended with the commit.
                 self.store_lease = Some(StoreLease { store: claim.store, fence: None, renewal: None });
-                context.response_extras().is_not_executed = false;
-                Ok(response.to_response())
+                *result = Ok(response.to_response());
+                return Some(RunEnd::Decided);
             }
-            Some(RequestOutcome::NotExecuted) => {
-                context.response_extras().is_not_executed = true;
-                result
-            }
-            Some(RequestOutcome::Unknown) => Err(statuses::commit_unresolved(self.request_id)),
+            RequestOutcome::NotExecuted => context.response_extras().is_not_executed = true,
+            RequestOutcome::Unknown => *result = Err(statuses::commit_unresolved(self.request_id)),
         }
+        None
     }
 
     /// Records how the request ended. This is done before the caller gets its response, so that a repeat gets the same one.

@@ -21,7 +21,7 @@ pub(crate) use self::{
     begin::{KeyedCallAction, begin_in_memory, begin_with_store},
     call::{KeyedCall, MovedRequest, Turn},
     held_claim::repeat_while_unavailable,
-    lease::ExecutionLease,
+    lease::{ExecutionLease, RunEnd},
     open_request::{resume, wait_for_run},
     pending_claim::Claimant,
     records::{Records, now},

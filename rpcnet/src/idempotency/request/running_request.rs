@@ -7,6 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{
     Notify,
     futures::Notified,
@@ -15,7 +16,7 @@ use tokio::sync::{
 
 use super::{call::AttachedResult, records::Records};
 use crate::{
-    call::KeyedExecution,
+    call::{FinalErrors, KeyedExecution, missing_results::MissingResults},
     idempotency::{interface::ClaimedRecord, values::RecordId},
 };
 
@@ -30,6 +31,8 @@ pub(crate) struct RunningRequest {
     pub(crate) is_rerun: bool,
     /// The record in the store, if it is there.
     pub(crate) store_record: Option<ClaimedRecord>,
+    pub(super) missing_results: Mutex<MissingResults>,
+    pub(super) final_errors: FinalErrors,
 }
 
 impl KeyedExecution for RunningRequest {
@@ -47,6 +50,14 @@ impl KeyedExecution for RunningRequest {
 
     fn store_record(&self) -> Option<&dyn Any> {
         Some(self.store_record.as_ref()?)
+    }
+
+    fn missing_results(&self) -> &Mutex<MissingResults> {
+        &self.missing_results
+    }
+
+    fn final_errors(&self) -> &FinalErrors {
+        &self.final_errors
     }
 }
 

@@ -1,15 +1,16 @@
 //! The form of calls and results in a journal. Another version of the service must be able to read it.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 use uuid::Uuid;
 
 use super::journal::{CallId, CallKind, Message};
 use crate::{
-    base::{MethodId, ResponseKind},
-    call::{Request, Response},
-    codec::{Codec, Layout, named_to_json, original_message},
+    base::MethodId,
+    call::{
+        Request, Response,
+        json_form::{equal_json, layout_of, response_as_json, to_json},
+    },
+    codec::{Codec, named_to_json, original_message},
     descriptor::{Idempotency, MethodLayout},
     idempotency::values::StoredResponse,
 };
@@ -90,45 +91,10 @@ pub(super) fn encode_response(method: Option<&MethodLayout>, response: &Response
     Some(StoredResponse::new(&Response::new(response.kind, json)).to_bytes().into())
 }
 
-/// Returns `None` if the response has no equal form in JSON.
-pub(super) fn response_as_json(method: Option<&MethodLayout>, response: &Response) -> Option<Bytes> {
-    match Codec::of_message(&response.payload) {
-        Codec::Json => Some(response.payload.clone()),
-        Codec::Named => named_to_json(&response.payload).ok(),
-        Codec::Bincode => equal_json(layout_of(method?, response), &response.payload),
-    }
-}
-
-/// Returns `None` if the message has no equal form in JSON. A type can redact its value in JSON only.
-fn equal_json(layout: &Layout, message: &Bytes) -> Option<Bytes> {
-    let value_of =
-        |message: &Bytes| layout.canonical_message(message).map_or_else(|| message.clone(), Bytes::from);
-    to_json(layout, message).filter(|json| value_of(json) == value_of(message))
-}
-
-/// Returns a hash that is equal for errors with equal values, also if a map has its entries in another order.
-pub(super) fn hash_of_error(method: Option<&MethodLayout>, json: &[u8]) -> Uuid {
-    let canonical = method.and_then(|method| method.err.canonical_message(json));
-    let value = Uuid::new_v5(&Uuid::nil(), canonical.as_deref().unwrap_or(json));
-
-    // Decoding can make other errors equal, as with `#[serde(other)]`. Only the order of the bytes may differ.
-    let mut bytes = json.to_vec();
-    bytes.sort_unstable();
-    Uuid::new_v5(&value, &bytes)
-}
-
 /// Returns `None` if this version of the method cannot read the response.
 pub(super) fn decode_response(method: Option<&MethodLayout>, recorded: &[u8]) -> Option<Response> {
     let response = StoredResponse::from_bytes(recorded)?.to_response();
     let is_readable =
         method.is_none_or(|method| to_json(layout_of(method, &response), &response.payload).is_some());
     is_readable.then_some(response)
-}
-
-fn to_json(layout: &Layout, message: &Bytes) -> Option<Bytes> {
-    Some(catch_unwind(AssertUnwindSafe(|| layout.write_as_json(message))).ok()?.ok()?.freeze())
-}
-
-fn layout_of<'a>(method: &'a MethodLayout, response: &Response) -> &'a Layout {
-    if response.kind == ResponseKind::Ok { &method.ok } else { &method.err }
 }

@@ -354,7 +354,7 @@ impl OpenStep {
         // The calls of a layer, such as that for a token, are not part of the step.
         let result = STEP.scope(None, async { send(request).await }).await;
 
-        let Attempts { was_rejected, may_have_run } = *call.attempts.lock();
+        let Attempts { was_rejected, may_have_run, .. } = *call.attempts.lock();
         match result {
             Ok(response) if response.kind == ResponseKind::Ok || !was_rejected => {
                 self.record_response(index, method, &response);

@@ -2,10 +2,10 @@
 
 use std::any::Any;
 
+use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
 
 use super::{
-    encoding,
     failure::Remedy,
     report::ERROR_BYTES_MAX,
     run::Run,
@@ -16,16 +16,19 @@ use super::{
 };
 use crate::{
     base::{Executed, Reason, ResponseKind, Status},
-    call::{Context, KeyedExecution, Response},
-    idempotency::{interface::ClaimedRecord, values::RequestOutcome},
+    call::{
+        Context, FinalErrors, KeyedExecution, Response,
+        missing_results::{MissingResult, MissingResults},
+    },
+    idempotency::{interface::ClaimedRecord, request::RunEnd, values::RequestOutcome},
     wire::truncate_text,
 };
 
 /// The state in which a run leaves its request.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RunEnd {
-    /// Whether its result must not be recorded.
-    pub(crate) stays_unfinished: bool,
+pub(crate) struct StepsEnd {
+    /// `None` if the request has no steps.
+    pub(crate) run: Option<RunEnd>,
     /// Whether it is an open durable request, whose result counts only if it is recorded.
     pub(crate) is_open: bool,
 }
@@ -46,13 +49,14 @@ impl Steps {
     }
 
     /// Replaces the result of the handler with that of the call.
-    pub(crate) async fn end_run(context: &Context, result: &mut Result<Response, Status>) -> RunEnd {
-        let Some(request) = RequestWithSteps::of_handler(context) else { return RunEnd::default() };
-        let Ok(storage) = request.storage() else { return RunEnd::default() };
+    pub(crate) async fn end_run(context: &Context, result: &mut Result<Response, Status>) -> StepsEnd {
+        let Some(request) = RequestWithSteps::of_handler(context) else { return StepsEnd::default() };
+        let Ok(storage) = request.storage() else { return StepsEnd::default() };
 
         let writes = &mut *request.steps.writes.lock().await;
         let has_steps = writes.has_begun || request.steps.run.lock().reached_steps().len() > 0;
-        let stays_unfinished = has_steps && !request.end_steps(context, &storage, writes, result).await;
+        let run =
+            if has_steps { Some(request.end_steps(context, &storage, writes, result).await) } else { None };
 
         // Also without steps: an open request has a journal, so the run could not read it.
         if writes.is_open
@@ -62,7 +66,7 @@ impl Steps {
         {
             request.leave_to_workers(&storage, status).await;
         }
-        RunEnd { stays_unfinished, is_open: writes.is_open }
+        StepsEnd { run, is_open: writes.is_open }
     }
 
     /// Returns an error if an error of the handler would end the request before an effect of an earlier run.
@@ -119,14 +123,14 @@ impl RequestWithSteps {
         matches!(commit, Some(RequestOutcome::Responded(_)))
     }
 
-    /// Judges the result of the handler, logs it, and makes the last write. Returns whether the request is finished.
+    /// Judges the result of the handler, logs it, and makes the last write.
     async fn end_steps(
         &self,
         context: &Context,
         storage: &Storage<'_>,
         writes: &mut Writes,
         result: &mut Result<Response, Status>,
-    ) -> bool {
+    ) -> RunEnd {
         let verdict =
             result.as_ref().map_err(Status::clone).and_then(|response| self.is_final(context, response));
         let is_finished = matches!(verdict, Ok(true));
@@ -145,18 +149,19 @@ impl RequestWithSteps {
         }
 
         storage.close(writes, is_finished).await;
-        is_finished
+        if is_finished { RunEnd::Decided } else { RunEnd::Undecided }
     }
 
     /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
     fn is_final(&self, context: &Context, response: &Response) -> Result<bool, Status> {
+        let may_have_written = context.missing_result() == Some(MissingResult::OfWrite);
         let is_transient = {
             let extras = context.response_extras();
-            extras.is_not_executed || extras.nested_failures.lacks_response
+            may_have_written || extras.is_not_executed || extras.nested_failures.lacks_response
         };
 
         let is_error = response.kind != ResponseKind::Ok;
-        let is_marked = is_error && self.is_marked_as_final(response);
+        let is_marked = is_error && context.is_marked_as_final(self.steps.layout, response);
 
         let mut run = self.steps.run.lock();
         if is_error && !is_transient {
@@ -170,9 +175,6 @@ impl RequestWithSteps {
         if is_marked {
             run.check_answered()?;
             self.steps.check_not_stopped_early(&run)?;
-
-            // After the rollback of a transaction, the error would otherwise remove the record of the request.
-            context.response_extras().is_not_executed = false;
             return Ok(true);
         }
 
@@ -203,20 +205,6 @@ impl RequestWithSteps {
             self.steps.warn_of_typed_error(run.name_of(cause.step), &cause.text);
         }
         Ok(true)
-    }
-
-    pub(super) fn mark_as_final(&self, json: &[u8]) {
-        let hash = encoding::hash_of_error(self.steps.layout, json);
-        self.steps.run.lock().mark_as_final(hash);
-    }
-
-    fn is_marked_as_final(&self, error: &Response) -> bool {
-        // The conversion can run code of the user, which must not hold the lock.
-        let has_marks = self.steps.run.lock().has_marks();
-        let json = if has_marks { encoding::response_as_json(self.steps.layout, error) } else { None };
-
-        let hash = json.map(|json| encoding::hash_of_error(self.steps.layout, &json));
-        hash.is_some_and(|hash| self.steps.run.lock().is_marked_as_final(hash))
     }
 
     /// Sets the next run of an open durable request, and adds that to the status for its caller.
@@ -269,6 +257,14 @@ impl KeyedExecution for RequestWithSteps {
 
     fn store_record(&self) -> Option<&dyn Any> {
         self.request.store_record()
+    }
+
+    fn missing_results(&self) -> &Mutex<MissingResults> {
+        self.request.missing_results()
+    }
+
+    fn final_errors(&self) -> &FinalErrors {
+        self.request.final_errors()
     }
 
     fn handle_metadata_read(&self) {

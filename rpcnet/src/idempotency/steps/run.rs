@@ -51,9 +51,6 @@ pub(super) struct Run {
     /// Whether each failure is an error that the function of a step has returned with all its responses. The handler can then end the
     /// request with a final error.
     has_only_answered_failures: bool,
-    /// The hashes of the errors that the handler has marked as final. With a flag, `option.ok_or(ctx.final_error(..))` would also
-    /// mark each later error.
-    final_errors: BTreeSet<Uuid>,
     /// The steps that have returned the errors of their methods.
     errors: BTreeMap<usize, StepCause>,
 }
@@ -207,18 +204,6 @@ impl Run {
         let status = statuses::dropped_by_error(self.name_of(step), self.name_of(finished));
         self.failure = None;
         self.fail(step, status, None);
-    }
-
-    pub(super) fn mark_as_final(&mut self, error: Uuid) {
-        self.final_errors.insert(error);
-    }
-
-    pub(super) fn has_marks(&self) -> bool {
-        !self.final_errors.is_empty()
-    }
-
-    pub(super) fn is_marked_as_final(&self, error: Uuid) -> bool {
-        self.final_errors.contains(&error)
     }
 
     fn has_final_result(&self, step: usize) -> bool {

@@ -1,15 +1,12 @@
-//! The step that stores its value, and the mark of a final error.
+//! The step that stores its value.
 
 use std::{fmt::Display, future::poll_fn, pin::pin, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{
-    journal::CallId, made_calls::StepKind, open_step::OpenStep, state::RequestWithSteps,
-    step_error::StepError,
-};
-use crate::{base::error_text, call::Context, codec::Codec};
+use super::{journal::CallId, made_calls::StepKind, open_step::OpenStep, step_error::StepError};
+use crate::{base::error_text, call::Context};
 
 /// The default timeout of a step. A step that hangs would otherwise hold its request for good.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5 * 60);
@@ -97,35 +94,5 @@ impl Context {
 
         step.store_value(index, json.clone()).await?;
         Ok(step.finish_with_value(&json)?)
-    }
-
-    /// Marks an error as *final*: if the handler returns it, it is the result of the request. Returns `error` unchanged.
-    ///
-    /// Once a [step](Self::run_step) of a durable method has started, each other error leaves the request open, and the workers run it
-    /// again. So a plain `?` cannot end a paid order during an outage.
-    ///
-    /// ```
-    /// # use rpcnet::prelude::*;
-    /// # #[rpc_trait]
-    /// # trait Bank {
-    /// #     async fn pay(&self, request_id: Uuid, cents: u64) -> Result<u64, String>;
-    /// # }
-    /// async fn order(ctx: Context, bank: &BankClient) -> rpcnet::Result<u64> {
-    ///     match ctx.run_step("charge", |id| bank.pay(id, 500)).await {
-    ///         Err(StepError::Failed(CallError::App(declined))) => Err(ctx.final_error(AppError::msg(declined))),
-    ///         result => Ok(result?),
-    ///     }
-    /// }
-    /// ```
-    ///
-    /// The mark applies only if the handler returns an equal error, so pass the value in the error type of the method. It is ignored
-    /// while a call of a step has no response, and before a rerun has reached the steps of earlier runs, because these can have taken
-    /// effect.
-    #[must_use = "return the error, so that the request ends"]
-    pub fn final_error<E: Serialize>(&self, error: E) -> E {
-        if let (Some(request), Ok(json)) = (RequestWithSteps::of_handler(self), Codec::Json.encode(&error)) {
-            request.mark_as_final(&json);
-        }
-        error
     }
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::error_end::end_with_error;
 use crate::{
-    base::{Executed, FULL, Reason, Status, scheduling::requeue},
-    call::Response,
+    base::{Executed, FULL, Reason, ResponseKind, Status, scheduling::requeue},
+    call::{Context, Response},
     codec::Codec,
-    idempotency::{Alias, ExecutionLease, RequestWithSteps, Steps, store::StoredResponse},
+    idempotency::{Alias, ExecutionLease, RequestWithSteps, RunEnd, Steps, store::StoredResponse},
     server::{
         admission::Admission,
         call::{execution::Execution, gateways::hidden_record_error},
@@ -77,18 +78,18 @@ pub(super) fn execute(
         };
         let mut result = run.await;
 
+        let context = &execution.request.context;
+        let (mut end, mut is_open) = (None, false);
         if lease.is_in_store() {
-            result = Box::pin(lease.apply_report(&execution.request.context, result)).await;
+            end = Box::pin(lease.apply_report(context, &mut result)).await;
         }
-        let mut is_open = false;
-        if Steps::are_used(&execution.request.context) {
-            let end = Box::pin(Steps::end_run(&execution.request.context, &mut result)).await;
-            (lease.stays_unfinished, is_open) = (end.stays_unfinished, end.is_open);
+        if Steps::are_used(context) {
+            let steps = Box::pin(Steps::end_run(context, &mut result)).await;
+            (end, is_open) = (steps.run.or(end), steps.is_open);
         }
-        if execution.request.context.response_extras().is_not_executed {
-            lease.mark_not_executed();
-            execution.request.context.response_extras().follows_unknown_run |= lease.is_rerun;
-        }
+
+        lease.end = end.unwrap_or_else(|| end_of_run(&route, context, &mut result));
+        mark_response(lease, context);
         drop(claimed.execution);
 
         let result = result.map_err(|status| match status.reason() {
@@ -109,6 +110,28 @@ pub(super) fn execute(
         // It has left no record here, but may have run at another port.
         if is_released { Err(hidden_record_error()) } else { result }
     }
+}
+
+/// Returns the end of a run that has neither a commit nor steps. Replaces an error of the handler that would mislead its caller.
+#[inline]
+fn end_of_run(route: &Route, context: &Context, result: &mut Result<Response, Status>) -> RunEnd {
+    let end = match result {
+        Ok(error) if error.kind != ResponseKind::Ok => end_with_error(route, context, error),
+        _ => Ok(RunEnd::Decided),
+    };
+
+    end.unwrap_or_else(|status| {
+        *result = Err(status);
+        RunEnd::Undecided
+    })
+}
+
+/// Sets the mark of the response. A commit or `final_error` overrides that of `not_executed` or of a rollback.
+#[inline]
+fn mark_response(lease: &ExecutionLease, context: &Context) {
+    let mut extras = context.response_extras();
+    extras.is_not_executed = lease.end == RunEnd::NotExecuted;
+    extras.follows_unknown_run |= lease.is_rerun;
 }
 
 /// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.

@@ -5,6 +5,7 @@
 //! | `wait` | lets a call wait in the queue, unless its request has a record |
 //! | `start` | **recognizes a retry** by its record, or starts a new request |
 //! | `execute` | runs a new request, and records its response |
+//! | `error_end` | decides whether an error of the handler is recorded |
 //! | `durable` | stores the request of a durable method, and continues it without its caller |
 //! | `handover` | replies to the queries and reports with which clients move a request id to another server |
 //! | `lookup` | replies to other workers that look for the record of an HTTP client |
@@ -14,6 +15,7 @@
 
 mod calls;
 pub(super) mod durable;
+mod error_end;
 mod execute;
 pub(super) mod handover;
 pub(super) mod lookup;

@@ -1,5 +1,6 @@
 //! Keyed calls, which run at most once per request id.
 
+mod decided_errors;
 mod retries;
 pub(crate) mod shared_store;
 mod steps;

@@ -1,0 +1,71 @@
+//! Decides whether the error of a keyed handler is the result of its request.
+//!
+//! A recorded error stays for the whole window, and its caller takes it for a definite failure. So the method must have decided it.
+
+use crate::{
+    base::{Code, Executed, Reason, ResponseKind, Status, error_text},
+    call::{Context, Response, missing_results::MissingResult},
+    idempotency::RunEnd,
+    server::routing::route::Route,
+};
+
+/// Returns how a run ends with an error that its handler has not committed, or the status that replaces this error.
+#[cold]
+pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response) -> Result<RunEnd, Status> {
+    if context.is_marked_as_final(route.method, error) {
+        return Ok(RunEnd::Decided);
+    }
+
+    let is_not_executed = context.response_extras().is_not_executed;
+    let missing = context.missing_result();
+
+    let cause = match missing {
+        Some(MissingResult::OfWrite) => "a nested call that may have run has no response",
+        _ if is_not_executed => return Ok(RunEnd::NotExecuted),
+        Some(MissingResult::OfEarlierCall) => "a nested call may have run in an earlier attempt",
+        _ if is_decided(route, error, missing) => return Ok(RunEnd::Decided),
+
+        // A step would store the error as its result, and never call again.
+        Some(_) if context.head().step_of.is_some() => "a nested call has failed",
+        // Suppose that the first run has charged, and this one fails before it gets that receipt.
+        _ if context.is_rerun() && !passes_on_refusal(context, missing) => {
+            "an earlier run may have taken effect, and this one has failed without `Context::final_error`"
+        }
+        _ => return Ok(RunEnd::Undecided),
+    };
+    Err(outcome_unknown(route, cause, error))
+}
+
+/// Returns whether an unmarked error is the result of a request whose nested writes all have a known outcome.
+fn is_decided(route: &Route, error: &Response, missing: Option<MissingResult>) -> bool {
+    // A retry cannot run, so the error is the only result that it can get.
+    if !route.rerun_on_unknown {
+        return true;
+    }
+
+    // `?` converts the failure of a nested call into a typed error too.
+    if missing.is_some() {
+        return false;
+    }
+
+    // A durable method can refuse a request before its first step with any error.
+    error.kind == ResponseKind::TypedError || route.durable_method().is_some()
+}
+
+/// Returns whether each nested call has a result, and that of a write is an error, such as a declined card.
+fn passes_on_refusal(context: &Context, missing: Option<MissingResult>) -> bool {
+    missing.is_none() && context.response_extras().nested_failures.has_executed_error
+}
+
+/// With this reason, a cluster client neither retries the call nor counts it against the worker.
+fn outcome_unknown(route: &Route, cause: &str, error: &Response) -> Status {
+    let (code, advice) = if route.rerun_on_unknown {
+        (Code::Unavailable, "retry with the same request id")
+    } else {
+        (Code::Unknown, "check the data that the method changes before you send a new request id")
+    };
+
+    let text = error_text::shorten(error.print_error(route.method).text);
+    let message = format!("{cause}, so the request has no result; {advice}; the method has returned: {text}");
+    Status::with_code(code, Reason::OutcomeUnknown, Executed::Unknown, message)
+}

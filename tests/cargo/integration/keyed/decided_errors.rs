@@ -1,0 +1,447 @@
+//! Which errors of a keyed handler are recorded, for each way in which its nested calls can end.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use rpcnet::{AnyChannel, Code, Executed, Reason, Status, prelude::*, transport::BoxFuture};
+use rpcnet_cluster::{
+    ResilientClient,
+    testkit::{TestCluster, TestStore},
+};
+use tokio::time::{sleep, timeout};
+
+const ID: Uuid = Uuid::from_u128(7);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[rpc_trait]
+trait Payment {
+    #[rpc(timeout = "2s")]
+    async fn charge(&self, request_id: Uuid, seconds: u32) -> rpcnet::Result<()>;
+    #[rpc(timeout = "2s")]
+    async fn notify(&self, seconds: u32) -> rpcnet::Result<()>;
+    #[rpc(idempotent, timeout = "2s")]
+    async fn set_limit(&self, seconds: u32) -> rpcnet::Result<()>;
+    #[rpc(read, timeout = "2s")]
+    async fn balance(&self, seconds: u32) -> rpcnet::Result<()>;
+
+    async fn decline(&self) -> rpcnet::Result<()>;
+    async fn refuse(&self, ctx: Context) -> rpcnet::Result<()>;
+    async fn crash(&self) -> rpcnet::Result<()>;
+    async fn pay_out(&self, breaks: bool) -> rpcnet::Result<Streaming<u32>>;
+}
+
+/// Each call takes the time in its argument, divided by the divisor.
+struct Bank(u32);
+
+impl Payment for Bank {
+    async fn charge(&self, _: Uuid, seconds: u32) -> rpcnet::Result<()> {
+        self.notify(seconds).await
+    }
+
+    async fn notify(&self, seconds: u32) -> rpcnet::Result<()> {
+        sleep(seconds * SECOND / self.0).await;
+        Ok(())
+    }
+
+    async fn set_limit(&self, seconds: u32) -> rpcnet::Result<()> {
+        self.notify(seconds).await
+    }
+
+    async fn balance(&self, seconds: u32) -> rpcnet::Result<()> {
+        self.notify(seconds).await
+    }
+
+    async fn decline(&self) -> rpcnet::Result<()> {
+        Err("declined".into())
+    }
+
+    async fn refuse(&self, ctx: Context) -> rpcnet::Result<()> {
+        Err(ctx.not_executed("the ledger is away".into()))
+    }
+
+    async fn crash(&self) -> rpcnet::Result<()> {
+        panic!("the bank crashes after the payment");
+    }
+
+    async fn pay_out(&self, breaks: bool) -> rpcnet::Result<Streaming<u32>> {
+        let failure = breaks.then(|| Err(Status::new(Reason::StreamAborted, Executed::Yes, "broken")));
+        Ok(Streaming::from_results(futures_util::stream::iter([Ok(1)].into_iter().chain(failure))))
+    }
+}
+
+type Payments = PaymentClient<AnyChannel>;
+
+fn payments() -> Payments {
+    let bank = Server::builder().service(PaymentServer::new(Bank(1))).in_process().unwrap();
+    PaymentClient::new(AnyChannel::new(bank))
+}
+
+fn within(client: &Payments, seconds: u32) -> Payments {
+    client.with(CallOptions::new().timeout(seconds * SECOND))
+}
+
+#[rpc_trait]
+trait Checkout {
+    async fn place(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<()>;
+    #[rpc(on_unknown = "rerun")]
+    async fn rerun(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<()>;
+    #[rpc(on_unknown = "rerun")]
+    async fn typed_rerun(&self, ctx: Context, request_id: Uuid) -> Result<(), String>;
+    #[rpc(durable)]
+    async fn durable(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<()>;
+}
+
+struct Script(Box<dyn Fn(Context) -> BoxFuture<'static, rpcnet::Result<()>> + Send + Sync>);
+
+impl Checkout for Script {
+    async fn place(&self, ctx: Context, _: Uuid) -> rpcnet::Result<()> {
+        self.0(ctx).await
+    }
+
+    async fn rerun(&self, ctx: Context, _: Uuid) -> rpcnet::Result<()> {
+        self.0(ctx).await
+    }
+
+    async fn typed_rerun(&self, ctx: Context, _: Uuid) -> Result<(), String> {
+        self.0(ctx).await.map_err(|error| error.to_string())
+    }
+
+    async fn durable(&self, ctx: Context, _: Uuid) -> rpcnet::Result<()> {
+        self.0(ctx).await
+    }
+}
+
+/// A checkout whose methods run one script.
+struct TestShop {
+    client: CheckoutClient<AnyChannel>,
+    runs: Arc<AtomicU32>,
+}
+
+impl TestShop {
+    fn new<F>(script: impl Fn(Context, Payments) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = rpcnet::Result<()>> + Send + 'static,
+    {
+        Self::with_store(&TestStore::new("shop"), script)
+    }
+
+    fn with_store<F>(
+        store: &TestStore,
+        script: impl Fn(Context, Payments) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = rpcnet::Result<()>> + Send + 'static,
+    {
+        let (payments, runs) = (payments(), Arc::new(AtomicU32::new(0)));
+        let counted = Arc::clone(&runs);
+        let script = Script(Box::new(move |ctx| {
+            counted.fetch_add(1, Relaxed);
+            Box::pin(script(ctx, payments.clone()))
+        }));
+
+        let server = Server::builder().store(store.clone()).service(CheckoutServer::new(script));
+        Self { client: CheckoutClient::new(AnyChannel::new(server.in_process().unwrap())), runs }
+    }
+
+    fn runs(&self) -> u32 {
+        self.runs.load(Relaxed)
+    }
+
+    async fn assert_unknown(&self) {
+        for _ in 0..2 {
+            let error = self.client.place(ID).await.unwrap_err();
+            assert_eq!((error.reason(), error.executed()), (Some(Reason::OutcomeUnknown), Executed::Unknown));
+        }
+        assert_eq!(self.runs(), 1);
+    }
+
+    async fn assert_recorded(&self) {
+        for _ in 0..2 {
+            let result = self.client.place(ID).await;
+            assert!(matches!(result, Err(CallError::App(_))), "{result:?}");
+        }
+        assert_eq!(self.runs(), 1);
+    }
+}
+
+fn sold_out() -> rpcnet::Result<()> {
+    Err("sold out".into())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_write_without_a_response_leaves_the_outcome_unknown() {
+    TestShop::new(|_, bank| async move { Ok(bank.notify(3).await?) }).assert_unknown().await;
+    TestShop::new(|_, bank| async move { Ok(bank.set_limit(3).await?) }).assert_unknown().await;
+    TestShop::new(|_, bank| async move { Ok(bank.crash().await?) }).assert_unknown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_beside_a_dropped_write_leaves_the_outcome_unknown() {
+    let shop = TestShop::new(|_, bank| async move {
+        tokio::try_join!(bank.charge(ID, 1), bank.decline())?;
+        Ok(())
+    });
+    shop.assert_unknown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_retry_gets_the_error_of_the_handler_in_its_message() {
+    let shop = TestShop::new(|_, bank| async move { bank.notify(3).await.or_else(|_| sold_out()) });
+
+    for result in <[_; 2]>::from(tokio::join!(shop.client.place(ID), shop.client.place(ID))) {
+        let Err(CallError::OutcomeUnknown(status)) = result else { panic!("{result:?}") };
+        assert!(status.message().ends_with("sold out"), "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_with_a_response_stream_has_its_result_at_the_end_of_that_stream() {
+    let shop = |breaks| {
+        TestShop::new(move |_, bank| async move {
+            let mut payments = bank.pay_out(breaks).await?;
+            while payments.next().await.transpose()?.is_some() {}
+            sold_out()
+        })
+    };
+
+    shop(true).assert_unknown().await;
+    shop(false).assert_recorded().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_is_recorded_if_no_write_can_have_run() {
+    TestShop::new(|_, bank| async move { Ok(bank.balance(3).await?) }).assert_recorded().await;
+    TestShop::new(|_, bank| async move { Ok(within(&bank, 0).charge(ID, 0).await?) }).assert_recorded().await;
+    TestShop::new(|_, bank| async move { Ok(bank.refuse().await?) }).assert_recorded().await;
+    TestShop::new(|_, bank| async move { Ok(bank.decline().await?) }).assert_recorded().await;
+    TestShop::new(|_, bank| async move { Ok(timeout(SECOND, bank.balance(3)).await??) })
+        .assert_recorded()
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_response_to_a_retry_settles_a_keyed_or_idempotent_write() {
+    let shop = TestShop::new(|_, bank| async move {
+        bank.charge(ID, 3).await.unwrap_err();
+        bank.charge(ID, 3).await.unwrap();
+
+        bank.set_limit(3).await.unwrap_err();
+        within(&bank, 4).set_limit(3).await.unwrap();
+        sold_out()
+    });
+    shop.assert_recorded().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_response_to_another_call_does_not_settle_a_write() {
+    let other_id = TestShop::new(|_, bank| async move {
+        bank.charge(ID, 3).await.unwrap_err();
+        bank.charge(Uuid::from_u128(8), 0).await.unwrap();
+        sold_out()
+    });
+    let other_arguments = TestShop::new(|_, bank| async move {
+        bank.set_limit(3).await.unwrap_err();
+        bank.set_limit(0).await.unwrap();
+        sold_out()
+    });
+    let plain_write = TestShop::new(|_, bank| async move {
+        bank.notify(3).await.unwrap_err();
+        within(&bank, 4).notify(3).await.unwrap();
+        sold_out()
+    });
+
+    for shop in [other_id, other_arguments, plain_write] {
+        shop.assert_unknown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_stays_a_success() {
+    let shop = TestShop::new(|_, bank| async move {
+        bank.notify(3).await.unwrap_err();
+        Ok(())
+    });
+
+    shop.client.place(ID).await.unwrap();
+    shop.client.place(ID).await.unwrap();
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_marked_error_is_final_after_a_write_without_a_response() {
+    let shop = |marked: &'static str| {
+        TestShop::new(move |ctx, bank| async move {
+            bank.notify(3).await.unwrap_err();
+            let _ = ctx.final_error(AppError::msg(marked));
+            sold_out()
+        })
+    };
+
+    shop("sold out").assert_recorded().await;
+    shop("declined").assert_unknown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn not_executed_does_not_hide_a_write_without_a_response() {
+    let shop = TestShop::new(|ctx, bank| async move {
+        Ok(bank.notify(3).await.map_err(|error| ctx.not_executed(error))?)
+    });
+    shop.assert_unknown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_is_the_result_after_a_write_without_a_response() {
+    let store = TestStore::new("shop");
+    let shop = TestShop::with_store(&store.clone(), move |ctx, bank| {
+        let store = store.clone();
+        async move {
+            bank.notify(3).await.unwrap_err();
+            store.commit(&ctx, &()).await?;
+            sold_out()
+        }
+    });
+    shop.client.place(ID).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_method_records_only_a_marked_app_error() {
+    let marked = TestShop::new(|ctx, _| async move { Err(ctx.final_error("sold out".into())) });
+    let passed_on = TestShop::new(|_, bank| async move { Ok(bank.decline().await?) });
+
+    for (shop, runs) in [(marked, 1), (passed_on, 2)] {
+        for _ in 0..2 {
+            let result = shop.client.rerun(ID).await;
+            assert!(matches!(result, Err(CallError::App(_))), "{result:?}");
+        }
+        assert_eq!(shop.runs(), runs);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_that_fails_early_does_not_deny_the_charge_of_an_earlier_run() {
+    let shop = TestShop::new(|ctx, bank| async move {
+        if ctx.is_rerun() {
+            return Err("the database is away".into());
+        }
+        Ok(bank.charge(ID, 3).await?)
+    });
+    shop.client.rerun(ID).await.unwrap_err();
+
+    let result = shop.client.rerun(ID).await;
+    let Err(CallError::OutcomeUnknown(status)) = result else { panic!("{result:?}") };
+    assert!(status.message().ends_with("the database is away"), "{status}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_method_records_a_typed_refusal() {
+    let own = TestShop::new(|_, _| async { sold_out() });
+    let after_optional_read = TestShop::new(|_, bank| async move {
+        bank.balance(3).await.unwrap_err();
+        Ok(bank.decline().await?)
+    });
+    let beside_dropped_read = TestShop::new(|_, bank| async move {
+        tokio::try_join!(bank.balance(1), bank.decline())?;
+        Ok(())
+    });
+
+    for shop in [own, after_optional_read, beside_dropped_read] {
+        for _ in 0..2 {
+            assert!(matches!(shop.client.typed_rerun(ID).await, Err(CallError::App(_))));
+        }
+        assert_eq!(shop.runs(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_that_reaches_no_server_does_not_deny_the_charge_of_an_earlier_run() {
+    let shop = TestShop::new(|ctx, bank| async move {
+        // The client of another worker has no history of the request id.
+        let bank = if ctx.is_rerun() { within(&payments(), 0) } else { bank };
+        Ok(bank.charge(ID, 3).await?)
+    });
+
+    for runs in 1..=2 {
+        let error = shop.client.typed_rerun(ID).await.unwrap_err();
+        assert_eq!((error.reason(), error.code()), (Some(Reason::OutcomeUnknown), Some(Code::Unavailable)));
+        assert_eq!(shop.runs(), runs);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_does_not_store_an_outage_that_its_method_passes_on() {
+    let inner = TestShop::new(|ctx, bank| async move {
+        let bank = if ctx.is_rerun() { bank } else { within(&bank, 0) };
+        Ok(bank.charge(ID, 0).await?)
+    });
+    let outer = TestShop::new(move |ctx, _| {
+        let inner = inner.client.clone();
+        async move { Ok(ctx.run_step("order", |id| inner.rerun(id)).await?) }
+    });
+
+    assert_eq!(outer.client.rerun(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    outer.client.rerun(ID).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_durable_method_records_a_refusal_before_its_first_step() {
+    let shop = TestShop::new(|_, _| async { sold_out() });
+
+    for _ in 0..2 {
+        assert!(matches!(shop.client.durable(ID).await, Err(CallError::App(_))));
+    }
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broadcasts_and_untyped_calls_count_as_nested_writes() {
+    let cluster = TestCluster::new(1);
+    let slow = cluster.node("slow").serve(|server| server.service(PaymentServer::new(Bank(1)))).start().await;
+    let _fast =
+        cluster.node("fast").serve(|server| server.service(PaymentServer::new(Bank(2)))).start().await;
+    cluster.converged().await;
+    let client = ResilientClient::new(slow.registry());
+
+    let of_broadcast = client.clone();
+    let broadcast = TestShop::new(move |_, _| {
+        let client = of_broadcast.clone();
+        async move {
+            let set_limit = |worker| async { PaymentClient::new(worker).set_limit(3).await };
+            let results = client.broadcast("", set_limit).unwrap().concurrency_max(1).await;
+            assert_eq!(results.iter().filter(|(_, result)| result.is_ok()).count(), 1);
+            sold_out()
+        }
+    });
+    broadcast.assert_unknown().await;
+
+    let untyped = TestShop::new(move |_, _| {
+        let client = client.with(CallOptions::new().timeout(SECOND));
+        async move {
+            let error = client.call("Payment/notify", [rpcnet::Codec::JSON_PREFIX, b"[9]"].concat()).await;
+            Ok(error.map(drop)?)
+        }
+    });
+    untyped.assert_unknown().await;
+}
+
+#[tokio::test]
+async fn a_blocking_handler_reports_its_nested_writes() {
+    #[rpc_trait]
+    trait Printer {
+        #[rpc(blocking)]
+        fn print(&self, request_id: Uuid) -> rpcnet::Result<()>;
+    }
+
+    impl Printer for Payments {
+        fn print(&self, _: Uuid) -> rpcnet::Result<()> {
+            Ok(tokio::runtime::Handle::current().block_on(self.crash())?)
+        }
+    }
+
+    let error = PrinterClient::in_process(payments()).print(ID).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::OutcomeUnknown));
+}
