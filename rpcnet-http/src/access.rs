@@ -49,6 +49,8 @@ pub(crate) struct Caller {
     pub(crate) arrived_at: Option<Instant>,
     /// Whether the client was accepted only because it seems to be on this host, as each client behind a local proxy does.
     pub(crate) is_unverified: bool,
+    /// Whether the request has come through an application that mounts the paths.
+    pub(crate) is_mounted: bool,
 }
 
 /// The name under which a client shares limits and queues with other clients: its identity, or without one its IP address.
@@ -185,6 +187,7 @@ impl AccessPolicy {
             has_token: by_token.is_some(),
             arrived_at: None,
             is_unverified: self.is_local_only(),
+            is_mounted: false,
         })
     }
 
@@ -207,6 +210,7 @@ impl AccessPolicy {
             has_token: false,
             arrived_at: None,
             is_unverified: false,
+            is_mounted: false,
         })
     }
 

@@ -115,7 +115,7 @@ impl HttpServerBuilder {
     }
 
     /// Lets these identities or [patterns](rpcnet::transport::IdentityPattern) read the metrics and the live page, with the texts of
-    /// errors. They keep their right to call methods.
+    /// errors. They keep their right to call methods, and get the complete errors of these calls instead of a trace id.
     ///
     /// By default, only the [monitoring token](Self::monitoring_token) can monitor, or each local program if the port accepts no other
     /// clients.
@@ -300,7 +300,11 @@ impl HttpServerBuilder {
         };
         let listener = listener.map_err(|cause| HttpError::Listen { address, cause })?;
 
-        Ok(HttpServer::start(self.into_routes(), Some(Port { listener, tls })))
+        let is_deployed = self.allow_plaintext || !listener.address().is_loopback();
+        let routes = self.into_routes();
+        routes.process.add_part(is_deployed);
+
+        Ok(HttpServer::start(routes, Some(Port { listener, tls })))
     }
 
     /// Starts an HTTP server without a port, for an application that mounts its [`service`](HttpServer::service). It enables the

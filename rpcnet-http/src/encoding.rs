@@ -4,7 +4,10 @@ use std::borrow::Cow;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use rpcnet::{Codec, Executed, Reason, Status, workspace::plain_json::Output};
+use rpcnet::{
+    Codec, Executed, Reason, Status,
+    workspace::plain_json::{ErrorDetails, Output},
+};
 
 /// The form of the JSON in one response.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +37,12 @@ impl Encoding {
         converted.map_err(|error| {
             undecodable(format!("cannot convert the response to JSON: {error}; use an RpcNet client"))
         })
+    }
+
+    /// Returns the JSON of a method's error, and its details.
+    pub(crate) fn error_json(self, payload: &[u8]) -> Result<(String, ErrorDetails), Status> {
+        let (message, details) = ErrorDetails::split(payload);
+        Ok((self.json_text(message)?.into_owned(), details))
     }
 
     /// Returns [`json_text`](Self::json_text), without a copy if possible.

@@ -80,6 +80,7 @@ impl WithHttp<ServerBuilder> {
         let requires_credentials = self.builder.requires_credentials();
         let server = self.builder.bind(address).await?;
         let handle = server.handle();
+        http.process.add_part(server.is_deployed());
         http.process.attach_server(handle.clone(), requires_credentials)?;
         if is_shared {
             task::spawn(async move {
@@ -105,6 +106,7 @@ impl WithHttp<ClusterMembershipBuilder> {
     /// Returns an error if either step fails, or if the HTTP server already has a node.
     pub async fn join(self) -> Result<ClusterMembership, HttpError> {
         let http = self.port.into_server().await?;
+        http.process.add_part(self.builder.is_deployed());
         let node = self.builder.join().await?;
         http.process.attach_node(&node)?;
         let mut events = node.subscribe();

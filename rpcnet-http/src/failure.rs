@@ -10,12 +10,12 @@ use rpcnet_cluster::reason;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{encoding::Encoding, rejections::NotRejected};
+use crate::{disclosure::TraceId, rejections::NotRejected};
 
 /// The maximum length of a message that is copied from a typed error. The body also has the whole error.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
-/// A failed call.
+/// A failed call. Its client gets all of it, so only a status of the port itself may skip [`Recipient`](crate::disclosure::Recipient).
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: Status,
@@ -23,17 +23,23 @@ pub(crate) struct Failure {
     method_error: Option<(ResponseKind, String)>,
     /// The HTTP status, if it does not follow from `status`.
     http_status: Option<StatusCode>,
+    /// Finds the text that the client does not get in the log.
+    trace_id: Option<TraceId>,
 }
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
-        Self { status, method_error: None, http_status: None }
+        Self { status, method_error: None, http_status: None, trace_id: None }
     }
 }
 
 impl Failure {
     pub(crate) fn with_http_status(self, status: StatusCode) -> Self {
         Self { http_status: Some(status), ..self }
+    }
+
+    pub(crate) fn with_trace_id(self, id: TraceId) -> Self {
+        Self { trace_id: Some(id), ..self }
     }
 
     /// Includes the earlier attempts of a keyed call, which its headers or its server report. A method's own error already does.
@@ -54,13 +60,7 @@ impl Failure {
     }
 
     /// Converts the `Err` of a method.
-    pub(crate) fn from_method_error(kind: ResponseKind, payload: &[u8], encoding: Encoding) -> Self {
-        let (message, details) = ErrorDetails::split(payload);
-        let json = match encoding.json_text(message) {
-            Ok(json) => json.into_owned(),
-            Err(status) => return status.into(),
-        };
-
+    pub(crate) fn from_method_error(kind: ResponseKind, json: String, details: ErrorDetails) -> Self {
         let own_message = own_message(&json);
         let start = &json[..json.floor_char_boundary(MESSAGE_BYTES_MAX)];
         let message = own_message.as_deref().unwrap_or(start);
@@ -71,6 +71,7 @@ impl Failure {
             status: Status::new(Reason::Unspecified, details.executed, message),
             http_status: StatusCode::from_u16(chosen.unwrap_or(default)).ok(),
             method_error: Some((kind, json)),
+            trace_id: None,
         }
     }
 
@@ -79,13 +80,14 @@ impl Failure {
         let code = self.status.code().name().to_ascii_lowercase();
         let (reason, executed) = (self.reason_name(), self.executed_name());
         let message = json!(self.status.message());
+        let trace_id = self.trace_id.map(|id| format!(r#","trace_id":"{id}""#)).unwrap_or_default();
 
         let error = match &self.method_error {
             Some((ResponseKind::TypedError, error)) => format!(r#","error":{error}"#),
             _ => String::new(),
         };
         format!(
-            r#"{{"code":"{code}","reason":"{reason}","executed":"{executed}","message":{message}{error}}}"#
+            r#"{{"code":"{code}","reason":"{reason}","executed":"{executed}","message":{message}{trace_id}{error}}}"#
         )
     }
 
@@ -129,7 +131,7 @@ impl IntoResponse for Failure {
 /// Returns the HTTP status that a failed call has under `/api`, for your own handlers.
 ///
 /// A call that may have run does not get the status of a rejected one. The rejected retry of a keyed call does, so check
-/// [`Status::executed`] for its earlier attempts.
+/// [`Status::executed`] for its earlier attempts. Do not send the message of `status` to your clients: it names workers and their addresses.
 // HTTP clients retry after 429, 502, 503 and 504, and take any other 4xx for their own
 // mistake, with which the call has not run.
 pub fn status_code(status: &Status) -> StatusCode {

@@ -33,6 +33,9 @@
 //! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
 //! bearer tokens and client certificates. An [`HttpService`] serves the same paths inside an existing axum application.
 //!
+//! Outside of development, a client gets the typed errors of a method, and the texts about its own input. An `AppError` and each other
+//! text become a trace id, which finds them in the log. [`allow_monitoring`](HttpServerBuilder::allow_monitoring) shows them to a client.
+//!
 //! The book, in the folder `book/` of the repository, has a guide to calls with JSON and to monitoring.
 //!
 //! # Without `App`
@@ -66,12 +69,13 @@
 
 // A request comes from `listener` and its `connection`, or from the mounted `service`, and passes `routes` and `access`. Then `gateway` makes a
 // call, or `prometheus`, `page` or `openapi` reads from `process`, which holds the handles of the server, the node and the client. `encoding` and
-// `failure` write the JSON of a response.
+// `failure` write the JSON of a response, and `disclosure` decides which error texts it may have.
 
 mod access;
 mod builder;
 mod connection;
 mod cors;
+mod disclosure;
 mod encoding;
 mod error;
 mod event_log;

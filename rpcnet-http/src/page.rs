@@ -82,7 +82,8 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> V
         let quorum = *node.quorum().borrow();
         json!({ "held": node.holds_quorum(), "visible": quorum.visible, "needed": quorum.needed, "total": quorum.total })
     });
-    let (not_ready, node) = (process.check_ready().err(), process.local_node());
+    let (not_ready, node) =
+        (process.check_ready().err().map(|cause| cause.to_string()), process.local_node());
     let log = process.event_log.borrow();
     let errors = tree.causes.iter().filter(|cause| cause.problem.severity == Severity::Error);
     let own_id = node.as_ref().map(|node| node.id);

@@ -17,10 +17,23 @@ use rpcnet_cluster::{
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
-use crate::{HttpError, access::AccessPolicy, event_log::EventLog, rejections::Rejections};
+use crate::{
+    HttpError, access::AccessPolicy, disclosure::HiddenErrors, event_log::EventLog, rejections::Rejections,
+};
 
 /// The time in which a working runtime runs a new task, even under high load.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a process must not get new calls.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotReady {
+    /// It is starting or shutting down.
+    #[error("{0}")]
+    Phase(&'static str),
+    /// The program has reported this reason.
+    #[error("not ready: {0}")]
+    Reported(String),
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Process {
@@ -39,6 +52,9 @@ pub(crate) struct Process {
     pub(crate) has_authenticated_service: AtomicBool,
     /// Set at the first request for `/readyz`.
     pub(crate) has_readiness_probes: OnceLock<()>,
+    /// Whether the port, the server or the node is deployed.
+    is_deployed: AtomicBool,
+    pub(crate) hidden_errors: HiddenErrors,
     pub(crate) rejections: Rejections,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
@@ -58,6 +74,15 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn new(access: AccessPolicy, forwarded: Schema) -> Self {
         Self { access: Arc::new(access), forwarded, ..Self::default() }
+    }
+
+    /// Records whether one part of the process is deployed. Call it before that part serves.
+    pub(crate) fn add_part(&self, is_deployed: bool) {
+        self.is_deployed.fetch_or(is_deployed, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_deployed(&self) -> bool {
+        self.is_deployed.load(Ordering::SeqCst)
     }
 
     pub(crate) fn attach_server(
@@ -154,13 +179,13 @@ impl Process {
     /// Returns an error if the process must not get new calls.
     ///
     /// The result does not depend on other nodes. Otherwise a network partition would remove all endpoints of a Kubernetes service.
-    pub(crate) fn check_ready(&self) -> Result<(), String> {
-        self.check_serving()?;
+    pub(crate) fn check_ready(&self) -> Result<(), NotReady> {
+        self.check_serving().map_err(NotReady::Phase)?;
 
         let own_reason = self.not_ready_reason.lock().clone();
         match own_reason.or_else(|| self.node.get()?.not_ready_reason()) {
-            Some(reason) => Err(format!("not ready: {reason}")),
-            None => Ok(self.check_started()?),
+            Some(reason) => Err(NotReady::Reported(reason)),
+            None => self.check_started().map_err(NotReady::Phase),
         }
     }
 

@@ -27,11 +27,12 @@ use tower_http::{
 use crate::{
     access::{AccessPolicy, Caller},
     cors,
+    disclosure::Reader,
     failure::Failure,
     gateway::{self, Gateway},
     limits::HttpLimits,
     openapi, page,
-    process::Process,
+    process::{NotReady, Process},
     prometheus,
     rejections::NotRejected,
     source::Source,
@@ -176,9 +177,22 @@ fn router(process: &Arc<Process>, gateway: Arc<Gateway>) -> Router {
         .with_state(Arc::clone(process))
 }
 
-async fn readiness(State(process): ProcessState) -> impl IntoResponse {
+/// Needs no credentials. The program's reason is often the error of a database, so only a reader of error texts gets it.
+async fn readiness(
+    State(process): ProcessState,
+    Extension(source): Extension<Source>,
+    headers: HeaderMap,
+) -> Response {
     process.has_readiness_probes.get_or_init(|| ());
-    health(process.check_ready())
+
+    let may_read_reason = || {
+        let caller = identify(&process.access, &source, &headers);
+        caller.is_ok_and(|caller| Reader::new(&process, &caller).may_read_texts(&process))
+    };
+    match process.check_ready() {
+        Err(NotReady::Reported(_)) if !may_read_reason() => health(Err("not ready: the log has the reason")),
+        result => health(result),
+    }
 }
 
 async fn authenticate(
@@ -210,6 +224,15 @@ async fn admit(
     uri: &Uri,
     headers: &HeaderMap,
 ) -> Result<Caller, Status> {
+    let caller = identify(access, source, headers)?;
+
+    // The metrics are needed most during an overload.
+    let is_urgent = uri.path() == "/metrics";
+    source.admit(caller.origin(), is_urgent).await?;
+    Ok(caller)
+}
+
+fn identify(access: &AccessPolicy, source: &Source, headers: &HeaderMap) -> Result<Caller, Status> {
     let mut caller = match source {
         Source::Application { peer, identity: Some(identity), .. } => {
             access.accept_authenticated(*peer, identity.as_ref())?
@@ -217,10 +240,7 @@ async fn admit(
         _ => access.authenticate(source.peer(), source.identity(), headers)?,
     };
     caller.arrived_at = source.arrived_at();
-
-    // The metrics are needed most during an overload.
-    let is_urgent = uri.path() == "/metrics";
-    source.admit(caller.origin(), is_urgent).await?;
+    caller.is_mounted = matches!(source, Source::Application { .. });
     Ok(caller)
 }
 

@@ -169,8 +169,8 @@ impl HttpServer {
         *self.process.client.lock() = Some(client.with_own_budgets());
     }
 
-    /// Makes `/readyz` fail with `reason`, for example while the process has lost its database. **`/readyz` needs no
-    /// credentials, so the reason must not contain secrets.** Repeating the same reason logs nothing.
+    /// Makes `/readyz` fail with `reason`, for example while the process has lost its database. Outside of development, only the log
+    /// and the clients that may read error texts get the reason. Repeating the same reason logs nothing.
     ///
     /// If this HTTP server has a node, or gets one later, this is the same as
     /// [`ClusterMembership::set_not_ready`](rpcnet_cluster::ClusterMembership::set_not_ready). Without a node, RPC clients do not

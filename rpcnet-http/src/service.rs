@@ -28,6 +28,9 @@ use crate::{access::UNKNOWN_PEER, connection::ShutdownSignal, routes::Routes, so
 /// only clients on this host. It needs their address as [`ConnectInfo<SocketAddr>`] for this, and otherwise serves only
 /// the health checks. Methods see an unknown address as `0.0.0.0:0`.
 ///
+/// The service cannot know who reaches the application, so it never counts as development. A client gets a trace id instead of an `AppError`,
+/// unless [`allow_monitoring`](crate::HttpServerBuilder::allow_monitoring) lists it.
+///
 /// Cloning is cheap. The service keeps its HTTP server running.
 ///
 /// ```

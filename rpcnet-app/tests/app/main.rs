@@ -20,6 +20,7 @@ mod futures;
 mod gated_workers;
 mod generic_services;
 mod gossip_keys;
+mod http_errors;
 mod keys;
 #[cfg(unix)]
 mod lone_process;

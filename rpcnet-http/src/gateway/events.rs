@@ -16,14 +16,14 @@ use rpcnet::{
     workspace::{ResumeMark, hand_over_within},
 };
 
-use crate::{connection::ShutdownSignal, encoding::Encoding, failure::Failure};
+use crate::{connection::ShutdownSignal, disclosure::Recipient, encoding::Encoding, failure::Failure};
 
 /// The interval of comments in an idle stream whose client resumes it. The generated clients move after three missing ones.
 const RESUMED_KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// Sends each item as an event. The last event is `end` or `error`, so that clients can detect an incomplete stream.
-pub(super) fn response(items: Streaming<Bytes>, encoding: Encoding) -> Response {
-    response_with(item_events(items, encoding), KeepAlive::new())
+pub(super) fn response(items: Streaming<Bytes>, encoding: Encoding, recipient: Recipient) -> Response {
+    response_with(item_events(items, encoding, recipient), KeepAlive::new())
 }
 
 /// Sends a stream whose client resumes it, with the events `position` and `move`. Hands it over at the end of a shutdown.
@@ -34,10 +34,12 @@ pub(super) fn resumed_response(
     position: &Bytes,
     mark: ResumeMark,
     encoding: Encoding,
+    recipient: Recipient,
     shutdown: ShutdownSignal,
-) -> Result<Response, Status> {
+) -> Result<Response, Failure> {
     let position =
         (!position.is_empty()).then(|| with_data(Event::default().event("position"), position, encoding));
+    let position = position.transpose().map_err(|status| recipient.call_failure(status))?;
     let mut moves = Box::pin(move_events(mark, shutdown.clone()));
 
     let mut handover = Box::pin(async move { hand_over_within(shutdown.requested().await).await });
@@ -46,12 +48,12 @@ pub(super) fn resumed_response(
         Poll::Pending => items.poll_next_unpin(cx),
     }));
 
-    let mut items = Box::pin(item_events(items, encoding));
+    let mut items = Box::pin(item_events(items, encoding, recipient));
     let events = stream::poll_fn(move |cx| match moves.poll_next_unpin(cx) {
         Poll::Pending => items.poll_next_unpin(cx),
         event @ Poll::Ready(_) => event,
     });
-    let events = stream::iter(position.transpose()?).chain(events);
+    let events = stream::iter(position).chain(events);
 
     // The header shows the client that its mark was checked. A proxy can have dropped the mark.
     let response = response_with(events, KeepAlive::new().interval(RESUMED_KEEPALIVE));
@@ -81,13 +83,17 @@ fn with_data(event: Event, item: &Bytes, encoding: Encoding) -> Result<Event, St
     Ok(event.data(encoding.json_text(item)?.replace(['\r', '\n'], " ")))
 }
 
-fn item_events(items: Streaming<Bytes>, encoding: Encoding) -> impl Stream<Item = Event> {
-    stream::unfold(Some(items), move |items| async move {
-        let mut items = items?;
+fn item_events(
+    items: Streaming<Bytes>,
+    encoding: Encoding,
+    recipient: Recipient,
+) -> impl Stream<Item = Event> {
+    stream::unfold(Some((items, recipient)), move |open| async move {
+        let (mut items, recipient) = open?;
         Some(match items.next().await.map(|item| with_data(Event::default(), &item?, encoding)) {
-            Some(Ok(event)) => (event, Some(items)),
+            Some(Ok(event)) => (event, Some((items, recipient))),
             Some(Err(status)) => {
-                (Event::default().event("error").data(Failure::from(status).to_json()), None)
+                (Event::default().event("error").data(recipient.stream_failure(status).to_json()), None)
             }
             None => (Event::default().event("end").data("{}"), None),
         })

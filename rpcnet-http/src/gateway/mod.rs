@@ -22,13 +22,13 @@ use axum::{
 };
 use rpcnet::{
     CallKind, CallOptions, Executed, Reason, Request, ResponseKind, Status,
-    schema::{MethodSchema, Schema},
+    schema::{MethodSchema, Schema, ServiceSchema, Type},
 };
 
 use self::body::Bodies;
 use crate::{
-    access::Caller, connection::ShutdownSignal, encoding::Encoding, failure::Failure, limits::HttpLimits,
-    process::Process, source::Source,
+    access::Caller, connection::ShutdownSignal, disclosure::Recipient, encoding::Encoding, failure::Failure,
+    limits::HttpLimits, process::Process, source::Source,
 };
 
 /// The only typed method of RpcNet, which a program can serve or forward. It returns the addresses of all nodes.
@@ -95,21 +95,37 @@ impl Gateway {
             events::check_move(mark, headers, Executed::No)?;
         }
 
-        let response = self.invoke(caller, Request::untyped(name, payload, options), headers).await?;
+        let request = Request::untyped(name, payload, options);
+        let recipient = Recipient::new(&self.process, &caller, &request);
+        let mut response = self.invoke(caller, request, headers, &recipient).await?;
 
-        match (response.items, response.kind) {
+        match (response.items.take(), response.kind) {
             (Some(items), _) if let Some(mark) = mark => {
                 // Only now is the worker of a forwarded call known.
                 events::check_move(&mark, headers, Executed::Yes)?;
-                Ok(events::resumed_response(items, &response.payload, mark, encoding, shutdown.clone())?)
+                events::resumed_response(
+                    items,
+                    &response.payload,
+                    mark,
+                    encoding,
+                    recipient,
+                    shutdown.clone(),
+                )
             }
-            (Some(items), _) => Ok(events::response(items, encoding)),
+            (Some(items), _) => Ok(events::response(items, encoding, recipient)),
             (None, ResponseKind::Ok) => {
-                let mut json = Response::new(encoding.json_body(&response.payload)?.into());
+                let body =
+                    encoding.json_body(&response.payload).map_err(|status| recipient.call_failure(status))?;
+                let mut json = Response::new(body.into());
                 json.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
                 Ok(json)
             }
-            (None, kind) => Err(Failure::from_method_error(kind, &response.payload, encoding)),
+            (None, _) => {
+                let own = self.process.server_schema();
+                let error_type =
+                    find_error_type(&own, name).or_else(|| find_error_type(&self.process.forwarded, name));
+                Err(recipient.method_failure(&response, error_type, encoding))
+            }
         }
     }
 
@@ -141,12 +157,14 @@ impl Gateway {
         rules.check_forwarded(&format!("{service}/{method}"), caller.identity.as_ref())
     }
 
+    /// Sends the call. The rejections of the port are public, and all other errors pass `recipient`.
     async fn invoke(
         &self,
         caller: Caller,
         mut request: Request,
         headers: &HeaderMap,
-    ) -> Result<rpcnet::Response, Status> {
+        recipient: &Recipient,
+    ) -> Result<rpcnet::Response, Failure> {
         let process = &self.process;
         let name = &*request.name.clone();
         let caller_timeout = request.options.get_timeout();
@@ -159,13 +177,14 @@ impl Gateway {
             keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
 
             // Boxed, so that other calls do not pay for the size of these futures.
-            return if method.route.is_some() && process.can_route() {
+            let result = if method.route.is_some() && process.can_route() {
                 Box::pin(keyed::invoke_routed(process, caller, request, caller_timeout)).await
             } else if request.request_id.is_some() {
                 Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await
             } else {
                 local::invoke(process, caller, request).await
             };
+            return result.map_err(|status| recipient.call_failure(status));
         }
 
         let client = process.client.lock().clone();
@@ -178,7 +197,7 @@ impl Gateway {
             let message = format!(
                 "unknown method {name}; /api/openapi.json lists the methods. A method of another node needs `forwarded_services`"
             );
-            return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
+            return Err(Status::new(Reason::UnknownMethod, Executed::No, message).into());
         };
         process.check_started().map_err(|message| Status::new(Reason::Draining, Executed::No, message))?;
         self.check_forwarding_rules(&caller, name)?;
@@ -189,15 +208,22 @@ impl Gateway {
         apply_method(&mut request, method)?;
         keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
 
-        if request.request_id.is_some() {
-            return Box::pin(keyed::forward(process, &client, &caller, request, caller_timeout)).await;
-        }
-        Box::pin(forward::invoke(&client, &caller, request, caller_timeout)).await
+        let result = if request.request_id.is_some() {
+            Box::pin(keyed::forward(process, &client, &caller, request, caller_timeout)).await
+        } else {
+            Box::pin(forward::invoke(&client, &caller, request, caller_timeout)).await
+        };
+        result.map_err(|status| recipient.call_failure(status))
     }
 }
 
 fn find_method<'s>(schema: &'s Schema, name: &str) -> Option<&'s MethodSchema> {
     find_entry(schema, name).map(|(.., method)| method)
+}
+
+fn find_error_type<'s>(schema: &'s Schema, name: &str) -> Option<(&'s ServiceSchema, &'s Type)> {
+    let (service, _, method) = find_entry(schema, name)?;
+    Some((schema.services.get(service)?, &method.error))
 }
 
 /// Returns the method with this name or alias, after the names of its service and of itself.

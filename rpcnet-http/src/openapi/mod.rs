@@ -169,6 +169,7 @@ fn error_schema() -> Value {
             "reason": text("The exact cause, such as `NoWorkers`. It is `MethodError` if the method returned an error."),
             "executed": executed_schema(),
             "message": text("A text for people."),
+            "trace_id": text("Finds the error in the log of the server. Present if the server has withheld its text."),
         },
     })
 }

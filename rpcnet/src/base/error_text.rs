@@ -91,8 +91,9 @@ impl Status {
         }
     }
 
-    /// Returns the message of a failed stream, for which the program can use any reason.
-    pub(crate) fn stream_error_text(&self) -> String {
+    /// Returns the message of a failed stream, for which the program can use any reason. Not part of the API.
+    #[doc(hidden)]
+    pub fn stream_error_text(&self) -> String {
         if are_hidden() { HIDDEN.to_owned() } else { self.error_text() }
     }
 }

@@ -102,6 +102,21 @@ impl Sentence {
         Some(list.split(", ").collect())
     }
 
+    /// Returns the text with which a server has rejected one attempt to call `method`, without the method and the address before it.
+    ///
+    /// Each client puts `METHOD: ` or `METHOD at ADDRESS: ` before an error. With a second such clause, a layer has passed on the error of
+    /// a call of its own, and the result is `None`.
+    pub fn own_rejection<'s>(status: &'s Status, method: &str) -> Option<&'s str> {
+        let (_address, text) = status.message().strip_prefix(method)?.split_once(": ")?;
+
+        let names_call = |clause: &str| match clause.split(' ').collect::<Vec<_>>()[..] {
+            [name] => name.contains('/'),
+            [_, "at", address] => address.contains(':'),
+            _ => false,
+        };
+        (!text.rsplit(": ").skip(1).any(names_call)).then_some(text)
+    }
+
     /// Removes from the start of a clause what a cluster client says about its attempts. This differs from call to call in one outage,
     /// so the log ignores it when it compares errors. The rest stays, because a handler can continue the text with its own cause.
     pub fn without_retries(clause: &str) -> &str {

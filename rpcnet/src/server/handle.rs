@@ -256,6 +256,12 @@ impl ServerHandle {
         self.dispatcher().is_some_and(|server| server.router.access_rules.may_read_error_texts(method, call))
     }
 
+    /// Returns whether the access rules show the texts of errors in the report `method` to this client. For `rpcnet-http`.
+    pub fn shows_error_texts_to(&self, method: &str, caller: &Identity) -> bool {
+        self.dispatcher()
+            .is_some_and(|server| server.router.access_rules.shows_error_texts_to(method, caller))
+    }
+
     /// Returns the last errors of each method that has any.
     pub fn recent_errors(&self) -> BTreeMap<String, Vec<ErrorSample>> {
         let Some(server) = self.dispatcher() else { return BTreeMap::new() };

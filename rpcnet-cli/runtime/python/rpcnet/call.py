@@ -153,6 +153,8 @@ class Call(Generic[T]):
             _EXECUTED.get(executed, "unknown"),
             status,
         )
+        if isinstance(trace_id := fields.get("trace_id"), str):
+            error.trace_id = trace_id
         if isinstance(error, MethodError):
             error.error = value
         return self._identify(error)

@@ -26,6 +26,8 @@ class RpcError(Exception):
         """Whether the method ran. After `no`, it is safe to repeat the call."""
         self.status = status
         """The HTTP status, if the failure has one."""
+        self.trace_id: str | None = None
+        """Finds the error in the log of the server, if the server has withheld its text."""
         self.request_id: str | None = None
         """The request id of a keyed call."""
         self.first_sent_at: float | None = None

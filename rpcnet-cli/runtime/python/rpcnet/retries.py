@@ -130,6 +130,7 @@ class Retries:
 
         unknown = OutcomeUnknown(f"{error} (the call may have run)", error.code, error.reason)
         unknown.status = error.status
+        unknown.trace_id = error.trace_id
         unknown.request_id = error.request_id
         unknown.first_sent_at = first_sent_at
         unknown.__cause__ = error

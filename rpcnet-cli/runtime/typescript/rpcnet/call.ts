@@ -155,7 +155,7 @@ export class Call {
 
   /** Reads an error response, or the event that ends a stream. */
   decodeError(body: string, status: number | undefined, executed: string | null): RpcError {
-    let fields: { code?: unknown; reason?: unknown; message?: unknown; error?: unknown } = {};
+    let fields: { code?: unknown; reason?: unknown; message?: unknown; trace_id?: unknown; error?: unknown } = {};
     try {
       fields = Object(parse(body));
     } catch {
@@ -171,6 +171,7 @@ export class Call {
       reason: textOr(fields.reason, "Unspecified"),
       executed: executed === "no" || executed === "yes" ? executed : "unknown",
       status,
+      traceId: typeof fields.trace_id === "string" ? fields.trace_id : undefined,
     });
     if (details.reason !== "MethodError") return new RpcError(message, details);
 

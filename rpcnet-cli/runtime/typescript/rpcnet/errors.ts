@@ -7,6 +7,7 @@ export interface Details {
   reason: string;
   executed: Executed;
   status?: number | undefined;
+  traceId?: string | undefined;
   requestId?: string | undefined;
   firstSentAt?: number | undefined;
   cause?: unknown;
@@ -22,6 +23,8 @@ export class RpcError extends Error {
   readonly executed: Executed;
   /** The HTTP status, if the failure has one. */
   readonly status: number | undefined;
+  /** Finds the error in the log of the server, if the server has withheld its text. */
+  readonly traceId: string | undefined;
   /** The request id of a keyed call. */
   readonly requestId: string | undefined;
   /** If a keyed call may have run: the `Date.now()` of the first such attempt. */
@@ -34,6 +37,7 @@ export class RpcError extends Error {
     this.reason = details.reason;
     this.executed = details.executed;
     this.status = details.status;
+    this.traceId = details.traceId;
     this.requestId = details.requestId;
     this.firstSentAt = details.firstSentAt;
   }

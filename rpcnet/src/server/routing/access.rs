@@ -97,6 +97,10 @@ impl MethodPattern {
             Self::Method(name) => method == name,
         }
     }
+
+    fn shows_error_texts(&self) -> bool {
+        *self != Self::All
+    }
 }
 
 impl AccessRules {
@@ -187,7 +191,12 @@ impl AccessRules {
     ///
     /// A rule for `*` is not enough: programs write it for their customers, without thinking of the reports.
     pub(crate) fn may_read_error_texts(&self, method: &str, call: &Context) -> bool {
-        self.is_trusted(method, call, |methods| *methods != MethodPattern::All)
+        self.is_trusted(method, call, MethodPattern::shows_error_texts)
+    }
+
+    /// Like [`may_read_error_texts`](Self::may_read_error_texts), for a client of the HTTP port.
+    pub(crate) fn shows_error_texts_to(&self, method: &str, caller: &Identity) -> bool {
+        self.lists_caller(method, caller, MethodPattern::shows_error_texts)
     }
 
     /// Returns whether a rule for exactly this method has its caller. A right that no wildcard gives cannot be given by mistake.
@@ -203,6 +212,10 @@ impl AccessRules {
             return self.is_unsecured_loopback && call.metadata().iter().all(|(name, _)| is_own(name));
         };
 
+        self.lists_caller(method, caller, specific)
+    }
+
+    fn lists_caller(&self, method: &str, caller: &Identity, specific: fn(&MethodPattern) -> bool) -> bool {
         let rules = self.applied_rules(method).into_iter().filter(|rule| specific(&rule.methods));
         rules.flat_map(|rule| rule.callers.iter().flatten()).any(|pattern| pattern.matches(caller))
     }
