@@ -304,8 +304,8 @@ impl App {
     /// one [component](Self::component) do not delay the tasks of another one, nor its calls within the process.
     ///
     /// It then repeats them each second, and is [not ready](ClusterMembership::set_not_ready) while one fails, panics or takes longer
-    /// than 2 s. The reason consists of `name` and the error. **`/readyz` shows it without credentials**, and each new one is sent to
-    /// all nodes, so keep secrets, times and counters out of the error.
+    /// than 2 s. The reason consists of `name` and the error. Each new one is logged and sent to all nodes, so keep secrets, times
+    /// and counters out of the error.
     pub fn ready_when<F, E>(mut self, name: &str, check: impl FnMut() -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<(), E>> + Send + 'static,

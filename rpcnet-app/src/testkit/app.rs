@@ -91,7 +91,7 @@ impl TestApp {
     }
 
     /// Returns [`App::http`]. It has no port: send requests to its [`service`](HttpServer::service). They count as requests from
-    /// another host, and need credentials.
+    /// another host: they need credentials, and get a trace id instead of an `AppError`.
     ///
     /// # Panics
     ///

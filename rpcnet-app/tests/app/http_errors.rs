@@ -13,11 +13,10 @@ use rpcnet::{
 use rpcnet_app::{App, AppBuilder};
 use rpcnet_http::{HttpExt, HttpServer};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::support::{
-    ANY_PORT, RunningApp, Warnings, app, assert_contains, http, http_with, patient, run_member, wait_until,
+    ANY_PORT, RunningApp, Warnings, app, assert_contains, http, http_with, patient, wait_until,
 };
 
 const KEY: &str = "sk_live_s3cr3t";
@@ -129,11 +128,6 @@ async fn call(address: &str, method: &str, arguments: &str, headers: &str) -> St
     http_with(address, &format!("POST /api/Billing/{method}\n{arguments}"), headers).await
 }
 
-/// Returns the JSON of a failed call, or of the last event of a stream.
-fn failure(response: &str) -> Value {
-    serde_json::from_str(response[response.find(r#"{"code""#).expect(response)..].trim()).unwrap()
-}
-
 #[track_caller]
 fn assert_private(response: &str) {
     assert!(!response.contains(KEY) && !response.contains("127.0.0.1"), "{response}");
@@ -144,9 +138,8 @@ fn assert_private(response: &str) {
 fn logged_line(response: &str, log: &Warnings) -> String {
     assert_private(response);
 
-    let failure = failure(response);
-    let id = failure["trace_id"].as_str().expect(response);
-    assert_contains(&failure["message"], &[id]);
+    let id = &response.split_once(r#""trace_id":""#).expect(response).1[..32];
+    assert_contains(response, &[&format!("(trace id {id})")]);
 
     let mut lines = log.lines_with(id);
     assert_eq!(lines.len(), 1, "{response}\n{}", log.text());
@@ -229,8 +222,7 @@ async fn a_typed_error_passes_without_the_text_of_an_app_error_inside() {
 
     let response = call(&worker.http, "refund", "[false]", CUSTOMER).await;
     assert_contains(logged_line(&response, &log), &[KEY]);
-    let error = serde_json::from_value(failure(&response)["error"].take()).unwrap();
-    assert!(matches!(error, RefundError::Internal(error) if error.message().starts_with("internal error")));
+    assert_contains(response, &[r#""error":{"Internal":{"message":"internal error"#, r#"","causes":[]}}"#]);
 }
 
 #[tokio::test]
@@ -269,7 +261,7 @@ async fn a_gateway_shows_the_mistakes_of_its_caller_and_no_worker() {
     let settings = settings.with_http(|http| Ok(http.forwarded_services(Schema::of::<BillingClient>())));
     let gateway = settings.join().await.unwrap();
     let address = gateway.http().local_addr().to_string();
-    run_member(gateway).await;
+    tokio::spawn(gateway.run_until(std::future::pending()));
     wait_until(async || call(&address, "validate", "[]", CUSTOMER).await.contains("invalid card")).await;
 
     let keyed = format!("{CUSTOMER}Idempotency-Key: order-7\r\n");

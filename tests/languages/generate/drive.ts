@@ -59,7 +59,7 @@ async function outcome(client: SamplesClient, step: Step): Promise<object> {
     const value = error instanceof MethodError ? error.error : null;
     const { firstSentAt } = Object(error);
     const request = { request_id: error.requestId, first_sent_at: firstSentAt && firstSentAt / 1000 };
-    return { ...error, ...request, items, value, error: error.name, message: error.message };
+    return { ...error, ...request, items, value, trace_id: error.traceId, error: error.name, message: error.message };
   }
 }
 

@@ -193,6 +193,12 @@ class Rules(Scenario):
         node = self.node(fail(422, "MethodError", "yes", error={"Newer": 1}))
         self.check([node], TYPED, {"error": "MethodError", "value": {"Newer": 1}})
 
+    def test_keeps_the_trace_id_of_a_withheld_text(self):
+        for reason, executed, kind in [("MethodError", "yes", "MethodError"), ("OutcomeUnknown", "unknown", "OutcomeUnknown")]:
+            node = self.node(fail(500, reason, executed, message="internal error (trace id 4bf9)", trace_id="4bf9"))
+            outcome = self.check([node], ONCE, {"error": kind, "trace_id": "4bf9"})
+            self.assertIn("trace id 4bf9", outcome["message"])
+
     def test_tries_an_unknown_method_once_on_each_node(self):
         unknown = fail(404, "UnknownMethod", "no")
         self.check([self.node(fail(400, "UndecodableArguments", "no")), self.node(ok(None))], ONCE, {"result": None})

@@ -33,15 +33,16 @@ async fn get_price(
     State(state): State<AppState>,
     Path(product): Path<String>,
 ) -> Result<String, (StatusCode, String)> {
-    state.prices.price(product).await.map(|cents| cents.to_string()).map_err(|error| {
-        let status = match &error {
-            CallError::App(PriceError::UnknownProduct(_)) => StatusCode::NOT_FOUND,
-            CallError::Status(status) | CallError::OutcomeUnknown(status) => {
-                rpcnet_app::http::status_code(status)
-            }
-        };
-        (status, error.to_string())
-    })
+    match state.prices.price(product).await {
+        Ok(cents) => Ok(cents.to_string()),
+        Err(CallError::App(error @ PriceError::UnknownProduct(_))) => {
+            Err((StatusCode::NOT_FOUND, error.to_string()))
+        }
+        // The message of a status names workers and their addresses, so only the log has it.
+        Err(CallError::Status(status) | CallError::OutcomeUnknown(status)) => {
+            Err((rpcnet_app::http::status_code(&status), status.code().to_string()))
+        }
+    }
 }
 
 /// Creates the routes. `channel` is `app.channel()`.
