@@ -275,7 +275,7 @@ async fn a_gateway_shows_the_mistakes_of_its_caller_and_no_worker() {
     }
 
     for (method, arguments, headers, text) in [
-        ("quote", "{}", CUSTOMER, "missing field `order`"),
+        ("quote", "{}", CUSTOMER, "missing argument `order`"),
         ("quote", r#"{"order":7,"dry_run":true}"#, CUSTOMER, "dry_run"),
         ("charge", "[2]", &keyed, "already used with different arguments"),
     ] {
@@ -288,10 +288,14 @@ async fn a_gateway_shows_the_mistakes_of_its_caller_and_no_worker() {
 #[tokio::test]
 async fn readyz_shows_the_error_of_a_check_only_to_a_reader() {
     let log = Warnings::capture();
-    let worker =
-        bind_worker(with_tokens(app(&[]))).await.ready_when("cards", || async { Err(provider_error()) });
+    let (outage, has_outage) = tokio::sync::watch::channel(false);
+    let check = move || std::future::ready(if *has_outage.borrow() { Err(provider_error()) } else { Ok(()) });
+
+    let worker = bind_worker(with_tokens(app(&[]))).await.ready_when("cards", check);
     let address = worker.http().local_addr().to_string();
-    tokio::spawn(worker.run_until(std::future::pending()));
+    let _worker = RunningApp::start(worker).await;
+    wait_until(async || http(&address, "GET /readyz").await.starts_with("200")).await;
+    outage.send_replace(true);
 
     let support = "Authorization: Bearer support-token\r\n";
     wait_until(async || http_with(&address, "GET /readyz", support).await.contains(KEY)).await;

@@ -7,7 +7,7 @@ use rpcnet::{
     transport::tls::{Tls, development::CertificateAuthority},
     workspace::{HttpCaller, KeyRoute},
 };
-use rpcnet_http::{HttpExt, HttpServer};
+use rpcnet_http::{HttpExt, HttpServer, HttpServerBuilder};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -22,6 +22,10 @@ const BOB: &str = "Authorization: Bearer b";
 fn mutual_tls(authority: &CertificateAuthority, name: &str) -> Tls {
     let issued = authority.issue([&format!("spiffe://prod/{name}"), "127.0.0.1"]).unwrap();
     Tls::builder().certificate(issued.chain, issued.key).roots(authority.roots()).build().unwrap()
+}
+
+fn show_texts_to_ann(http: HttpServerBuilder) -> HttpServerBuilder {
+    http.allow_monitoring(["ann"]).unwrap()
 }
 
 fn with_metadata(name: &str, value: &str) -> CallOptions {
@@ -188,7 +192,7 @@ async fn the_metadata_of_a_gateway_does_not_replace_the_http_client() {
 #[tokio::test]
 async fn a_worker_that_cannot_verify_the_caller_refuses_and_no_other_one_pays() {
     let mut cluster = TestCluster::default();
-    let first = cluster.worker(with_ann(), Server::builder()).await;
+    let first = cluster.worker(show_texts_to_ann(with_ann()), Server::builder()).await;
     cluster.worker(HttpServer::builder(), Server::builder()).await;
 
     let mut refused = 0;
@@ -215,7 +219,7 @@ async fn a_gateway_with_another_certificate_needs_the_trust_of_the_workers() {
     let mut gateways = Vec::new();
     for name in ["gateways/1", "gateways/2", "search"] {
         cluster.tls = Some(mutual_tls(&authority, name));
-        gateways.push(cluster.gateway(with_tokens()).await);
+        gateways.push(cluster.gateway(show_texts_to_ann(with_tokens())).await);
     }
 
     assert_separate_records(&cluster, &[&worker.http, &gateways[0], &gateways[1]]).await;
@@ -244,7 +248,11 @@ async fn a_layer_of_the_workers_can_authenticate_the_http_client() {
 async fn a_gateway_with_a_token_needs_the_trust_of_the_workers() {
     let mut cluster = TestCluster::default();
     let worker = cluster.worker(with_tokens(), with_token_layer()).await;
-    let gateway = with_tokens().forwarded_services(Schema::of::<BankClient>()).bind(ANY_PORT).await.unwrap();
+    let gateway = show_texts_to_ann(with_tokens())
+        .forwarded_services(Schema::of::<BankClient>())
+        .bind(ANY_PORT)
+        .await
+        .unwrap();
 
     gateway.set_client(&worker.client.with(with_metadata("authorization", "Bearer g")));
     assert_separate_records(&cluster, &[&worker.http, &gateway]).await;
