@@ -141,7 +141,7 @@ struct TestShop {
 impl TestShop {
     async fn start(path: Path) -> Self {
         let (cluster, store) = (TestCluster::new(1), TestStore::new("checkout"));
-        let caller = cluster.app("caller").connect().await.unwrap();
+        let caller = cluster.app("caller").start(|settings| Box::pin(settings.join())).await.unwrap();
         let till = Till { cards: CardsClient::new(caller.client()), runs: Arc::default() };
 
         let mut workers = Vec::new();

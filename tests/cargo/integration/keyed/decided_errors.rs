@@ -411,7 +411,7 @@ async fn broadcasts_and_untyped_calls_count_as_nested_writes() {
         let client = of_broadcast.clone();
         async move {
             let set_limit = |worker| async { PaymentClient::new(worker).set_limit(3).await };
-            let results = client.broadcast("", set_limit).unwrap().concurrency_max(1).await;
+            let results = client.broadcast("!canary", set_limit).unwrap().concurrency_max(1).await;
             assert_eq!(results.iter().filter(|(_, result)| result.is_ok()).count(), 1);
             sold_out()
         }

@@ -231,7 +231,7 @@ async fn the_mark_of_one_nested_call_does_not_apply_to_the_error_of_another() {
         let (declined, _) = tokio::join!(payments.tip(DECLINED), payments.tip(1));
         Ok(declined.map_err(|error| ctx.not_executed_if_rejected(error))?)
     });
-    assert!(shop.place(ID).await.is_err() && shop.place(ID).await.is_err());
+    assert!(shop.place_once(ID).await.is_err() && shop.place_once(ID).await.is_err());
     assert_eq!(bank.charges(), [DECLINED]);
 }
 
