@@ -177,7 +177,7 @@ async fn the_tenant_of_a_listed_gateway_reaches_the_second_service() -> rpcnet::
     for (name, token, expected) in [
         ("clients/gateway", "a", "\"folder of tenants/acme\""),
         ("clients/gateway", "g", "\"folder of tenants/globex\""),
-        ("clients/reports", "a", "may not call on behalf of others"),
+        ("clients/reports", "a", "PermissionDenied"),
     ] {
         let gateway = cluster.start_gateway(name).await?;
         let address = serve(gateway, |app| Router::new().fallback_service(app.http().service())).await?;

@@ -282,7 +282,7 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
     for (address, request, token, expected) in [
         (gateway_port, ENCODE, Some("a"), "\"tenants/acme/intro.mp4\""),
         (gateway_port, ENCODE, Some("a"), "\"tenants/acme/intro.mp4\""),
-        (gateway_port, ENCODE, None, "clients/acme may not call"),
+        (gateway_port, ENCODE, None, "PermissionDenied"),
         (gateway_port, "POST /api/Billing/usage", Some("a"), "unknown method"),
         (gateway_port, "GET /events", Some("a"), "HTTP/1.0 403"),
         (worker_port, ENCODE, Some("a"), "HTTP/1.0 401"),

@@ -41,6 +41,7 @@ impl TestCluster {
         let builder = app(&[("RPCNET_SEEDS", seed), ("RPCNET_SECURITY", security), ("RPCNET_STORE", &store)]);
         let app = builder
             .with_server(move |server| configure(server).trust_gateways(trusted.iter().copied()))
+            .with_http(|http| http.allow_monitoring(CLIENTS)) // for the texts of errors
             .bind()
             .await
             .unwrap();

@@ -89,7 +89,10 @@ impl TestCluster {
             let http = http.forwarded_services(Schema::of::<VideosClient>());
             let http = http.forwarded_services(Schema::of::<CatalogClient>());
             let http = http.forwarded_services(Schema::of::<InventoryClient>());
-            http.forward_identities().allow_anonymous().bearer_tokens(TOKENS)
+            http.forward_identities()
+                .allow_anonymous()
+                .bearer_tokens(TOKENS)?
+                .allow_monitoring(["tenants/acme"])
         });
 
         let gateway = gateway.join().await.unwrap();
@@ -106,6 +109,7 @@ impl TestCluster {
 
 #[tokio::test]
 async fn handlers_and_rules_see_the_tenant_at_each_port_whatever_its_headers() {
+    let log = Warnings::capture();
     let cluster = TestCluster::start(&[GATEWAY]).await;
     let gateway = cluster.start_gateway().await;
 
@@ -113,9 +117,10 @@ async fn handlers_and_rules_see_the_tenant_at_each_port_whatever_its_headers() {
         let headers =
             bearer("a") + "Tenant: tenants/globex\r\nProxy-Rpcnet-Caller: worker tenants/globex\r\n";
         assert_eq!(body(&cluster.request(&address, OWNER, &headers).await), "\"tenants/acme\"");
-        assert_contains(cluster.request(&address, OWNER, &bearer("t")).await, &["403", "trial may not call"]);
+        assert_contains(cluster.request(&address, OWNER, &bearer("t")).await, &["403", "PermissionDenied"]);
         assert_contains(cluster.request(&address, OWNER, "").await, &["401"]);
     }
+    assert_contains(log.lines_with("an HTTP call failed").concat(), &["trial may not call"]);
 }
 
 #[tokio::test]

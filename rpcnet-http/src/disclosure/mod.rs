@@ -151,13 +151,9 @@ impl Recipient {
             );
         }
 
-        let summary = match (status.reason(), status.code()) {
-            (Reason::OutcomeUnknown, _) => "outcome unknown, the call may have run".to_owned(),
-            (_, Code::Unknown | Code::Internal) => INTERNAL_ERROR.to_owned(),
-            (_, code) => code.to_string(),
-        };
         let id = self.log(Some(status.reason()), &logged_text(&status));
-        replace_message(status, format!("{summary} (trace id {id})")).with_trace_id(id)
+        let message = format!("{} (trace id {id})", summary(&status));
+        replace_message(status, message).with_trace_id(id)
     }
 
     /// Logs an `AppError`, and returns its replacement.
@@ -169,6 +165,22 @@ impl Recipient {
     fn log(&self, reason: Option<Reason>, error: &str) -> TraceId {
         self.process.hidden_errors.log(&self.method, reason, error, self.trace, self.reader.identity.as_ref())
     }
+}
+
+/// Returns the text that replaces that of a status. It keeps the advice without which a client would run its request twice.
+fn summary(status: &Status) -> String {
+    let text = match (status.reason(), status.code()) {
+        (Reason::StepIncomplete, _) => {
+            "the request has no result yet; retry with the same `Idempotency-Key`, never with a new one"
+        }
+        (Reason::OutcomeUnknown | Reason::DedupWindowExceeded, _) => {
+            "the request may have run; check its outcome before you send a new one"
+        }
+        (Reason::AlreadyCompleted, _) => "the request has run, but its response is no longer stored",
+        (_, Code::Unknown | Code::Internal) => INTERNAL_ERROR,
+        (_, code) => return code.to_string(),
+    };
+    text.to_owned()
 }
 
 /// Keeps the sentence about an earlier attempt, which decides `executed` in the response.

@@ -111,7 +111,7 @@ async fn an_order_with_an_idempotency_key_continues_on_another_worker_and_its_ke
 
     let (status, body) = post_order(&shop.checkouts[0], None, 5).await;
     assert_eq!(status, 503, "{body}");
-    assert_contains(body, &["the workers continue this request"]);
+    assert_contains(body, &["StepIncomplete", "retry with the same `Idempotency-Key`"]);
 
     shop.deploy(plain_order).await;
     assert_eq!(post_order(&shop.checkouts[1], None, 6).await.0, 422);
@@ -128,7 +128,10 @@ async fn the_orders_of_two_tenants_with_one_idempotency_key_continue_each_as_its
     let gateway = shop.start_gateway().await;
 
     for (port, token, cents) in [(&gateway, "a", 5), (&shop.checkouts[0], "g", 6)] {
-        assert_contains(post_order(port, Some(token), cents).await.1, &["the workers continue this request"]);
+        assert_contains(
+            post_order(port, Some(token), cents).await.1,
+            &["StepIncomplete", "retry with the same `Idempotency-Key`"],
+        );
     }
     shop.assert_finishes_for_tenants().await;
 
@@ -151,7 +154,10 @@ async fn the_orders_on_behalf_of_two_tenants_with_one_request_id_continue_each_a
     };
 
     for ((tenant, _), cents) in TENANTS.into_iter().zip([5, 6]) {
-        assert_contains(place(tenant, cents).await.unwrap_err(), &["the workers continue this request"]);
+        assert_contains(
+            place(tenant, cents).await.unwrap_err(),
+            &["StepIncomplete", "retry with the same `Idempotency-Key`"],
+        );
     }
     shop.assert_finishes_for_tenants().await;
 

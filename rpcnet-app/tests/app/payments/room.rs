@@ -71,11 +71,9 @@ async fn a_gateway_waits_only_for_room_that_comes_before_the_deadline() {
     let gateway = gateway(&cluster).await;
     assert_contains(charge_with_http(&gateway, "first", false).await, &["200 OK"]);
 
-    let started_at = Instant::now();
-    assert_contains(
-        charge_with_http(&gateway, "second", false).await,
-        &["429 Too", "retry-after", "caller_percent"],
-    );
+    let (started_at, log) = (Instant::now(), Warnings::capture());
+    assert_contains(charge_with_http(&gateway, "second", false).await, &["429 Too", "retry-after"]);
+    assert_contains(log.lines_with("an HTTP call failed").concat(), &["caller_percent"]);
     assert!(started_at.elapsed() < SECOND / 10, "{:?}", started_at.elapsed());
 
     sleep(293 * SECOND).await;
