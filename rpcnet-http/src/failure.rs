@@ -10,12 +10,12 @@ use rpcnet_cluster::reason;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{disclosure::TraceId, rejections::NotRejected};
+use crate::{hidden_errors::TraceId, rejections::NotRejected};
 
 /// The maximum length of a message that is copied from a typed error. The body also has the whole error.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
-/// A failed call. Its client gets all of it, so only a status of the port itself may skip [`Recipient`](crate::disclosure::Recipient).
+/// A failed call. Its client gets all of it, so only a status of the port itself may skip `disclosure`.
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: Status,

@@ -82,6 +82,7 @@ mod event_log;
 mod ext;
 mod failure;
 mod gateway;
+mod hidden_errors;
 mod limits;
 mod listener;
 mod openapi;

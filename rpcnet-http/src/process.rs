@@ -18,7 +18,7 @@ use rpcnet_cluster::{
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
 use crate::{
-    HttpError, access::AccessPolicy, disclosure::HiddenErrors, event_log::EventLog, rejections::Rejections,
+    HttpError, access::AccessPolicy, event_log::EventLog, hidden_errors::HiddenErrors, rejections::Rejections,
 };
 
 /// The time in which a working runtime runs a new task, even under high load.

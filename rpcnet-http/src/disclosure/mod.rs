@@ -1,10 +1,9 @@
 //! Decides which error texts an HTTP client gets.
 //!
 //! The texts of the port itself depend only on the request, and are public. Those of a server, a method or the cluster can contain
-//! secrets, addresses and the data of other clients. Each of them passes a [`Recipient`], which replaces it by a trace id. `log` writes the
-//! line with that id, and `typed` finds an `AppError` inside a typed error.
+//! secrets, addresses and the data of other clients. Each of them passes a [`Recipient`], which replaces it by a trace id. `hidden_errors` writes
+//! the line with that id, and `typed` finds an `AppError` inside a typed error.
 
-mod log;
 mod typed;
 
 use std::sync::Arc;
@@ -16,8 +15,7 @@ use rpcnet::{
 };
 use rpcnet_cluster::{FailedAttempts, status::STATUS_METHOD};
 
-pub(crate) use self::log::{HiddenErrors, TraceId};
-use crate::{access::Caller, encoding::Encoding, failure::Failure, process::Process};
+use crate::{access::Caller, encoding::Encoding, failure::Failure, hidden_errors::TraceId, process::Process};
 
 const INTERNAL_ERROR: &str = "internal error";
 

@@ -154,10 +154,7 @@ async fn the_orders_on_behalf_of_two_tenants_with_one_request_id_continue_each_a
     };
 
     for ((tenant, _), cents) in TENANTS.into_iter().zip([5, 6]) {
-        assert_contains(
-            place(tenant, cents).await.unwrap_err(),
-            &["StepIncomplete", "retry with the same `Idempotency-Key`"],
-        );
+        assert_contains(place(tenant, cents).await.unwrap_err(), &["the workers continue this request"]);
     }
     shop.assert_finishes_for_tenants().await;
 

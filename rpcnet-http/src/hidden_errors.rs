@@ -64,7 +64,7 @@ enum Line {
 
 impl HiddenErrors {
     /// Returns the id of a line with this error, which it writes unless a recent one stands for it.
-    pub(super) fn log(
+    pub(crate) fn log(
         &self,
         method: &str,
         reason: Option<Reason>,
