@@ -17,8 +17,8 @@ impl ClusterMembership {
     /// Within about one second, clients send their calls to other workers. If no worker is ready, clients still call them. The
     /// server continues to accept calls, and broadcasts include the worker. `/readyz` of the node's HTTP port fails.
     ///
-    /// The logs of all nodes, [`Worker::not_ready_reason`](crate::Worker::not_ready_reason) and `/readyz` show the first 128
-    /// bytes of `reason`. **`/readyz` needs no credentials, so the reason must not contain secrets.**
+    /// The logs of all nodes and [`Worker::not_ready_reason`](crate::Worker::not_ready_reason) show the first 128 bytes of `reason`, so
+    /// keep secrets out of it. In a deployed process, `/readyz` shows them only to the clients that may read error texts.
     ///
     /// Repeating the same reason sends and logs nothing. Each other reason is sent to all nodes.
     ///

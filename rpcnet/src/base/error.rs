@@ -117,7 +117,9 @@ impl Cause for AppError {
 
 /// An untyped application error: a message and the messages of its causes.
 ///
-/// It can be sent over the network. `?` and `into` create it from:
+/// RPC clients get all of it. The clients of a deployed HTTP port get only a trace id, so return a typed error to give them a message.
+///
+/// `?` and `into` create it from:
 ///
 /// - any [`std::error::Error`] that is `Send`, `Sync` and `'static`
 /// - `anyhow::Error` and `Box<dyn Error + Send + Sync>`, with their causes

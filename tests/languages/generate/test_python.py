@@ -61,7 +61,7 @@ def describe(error):
 
     # Errors cross the borders of processes, for example in a pool of workers.
     error = pickle.loads(pickle.dumps(error))
-    return vars(error) | {"error": type(error).__name__, "value": getattr(error, "error", None)}
+    return vars(error) | {"error": type(error).__name__, "message": str(error), "value": getattr(error, "error", None)}
 
 
 class Blocking(Rules, StreamRules, LongStreamRules, unittest.TestCase):
