@@ -2,12 +2,17 @@
 //!
 //! A recorded error stays for the whole window, and its caller takes it for a definite failure. So the method must have decided it.
 
+use std::time::Duration;
+
 use crate::{
     base::{Code, Executed, Reason, ResponseKind, Status, error_text},
     call::{Context, Response, missing_results::MissingResult},
     idempotency::RunEnd,
     server::routing::route::Route,
 };
+
+/// The delay before a retry. HTTP clients retry status 503 themselves, and each retry runs the handler.
+const RERUN_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns how a run ends with an error that its handler has not committed, or the status that replaces this error.
 #[cold]
@@ -59,13 +64,16 @@ fn passes_on_refusal(context: &Context, missing: Option<MissingResult>) -> bool 
 
 /// With this reason, a cluster client neither retries the call nor counts it against the worker.
 fn outcome_unknown(route: &Route, cause: &str, error: &Response) -> Status {
-    let (code, advice) = if route.rerun_on_unknown {
-        (Code::Unavailable, "retry with the same request id")
-    } else {
-        (Code::Unknown, "check the data that the method changes before you send a new request id")
+    let text = error_text::shorten(error.print_error(route.method).text);
+    let status = |code, advice: &str| {
+        let message =
+            format!("{cause}, so the request has no result; {advice}; the method has returned: {text}");
+        Status::with_code(code, Reason::OutcomeUnknown, Executed::Unknown, message)
     };
 
-    let text = error_text::shorten(error.print_error(route.method).text);
-    let message = format!("{cause}, so the request has no result; {advice}; the method has returned: {text}");
-    Status::with_code(code, Reason::OutcomeUnknown, Executed::Unknown, message)
+    if route.rerun_on_unknown {
+        status(Code::Unavailable, "retry with the same request id").with_retry_after(RERUN_DELAY)
+    } else {
+        status(Code::Unknown, "check the data that the method changes before you send a new request id")
+    }
 }
