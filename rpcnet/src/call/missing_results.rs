@@ -23,8 +23,10 @@ const RETRYABLE_CALLS_MAX: usize = 4096;
 /// The possible effect of a nested call without a result, from the least to the most serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingResult {
-    /// A read has failed, or a write did not run.
-    WithoutEffect,
+    /// A read has failed.
+    OfRead,
+    /// A write did not run.
+    OfRejectedWrite,
     /// A keyed call did not run, but an earlier one with its request id may have.
     OfEarlierCall,
     /// A write may have run.
@@ -60,7 +62,7 @@ impl MissingResults {
         }
     }
 
-    fn handle_result(&mut self, call: Option<&CallIdentity>, kind: ResponseKind) {
+    fn handle_result(&mut self, call: Option<&CallIdentity>, is_refused_write: bool) {
         if !self.retryable.is_empty()
             && let Some(call) = call
         {
@@ -68,9 +70,9 @@ impl MissingResults {
         }
 
         // Suppose that the handler continues without an optional lookup, and its charge is declined. Its error is then that refusal.
-        if kind != ResponseKind::Ok {
-            self.retryable.retain(|_, missing| *missing != MissingResult::WithoutEffect);
-            self.lasting.take_if(|missing| *missing == MissingResult::WithoutEffect);
+        if is_refused_write {
+            self.retryable.retain(|_, missing| *missing != MissingResult::OfRead);
+            self.lasting.take_if(|missing| *missing == MissingResult::OfRead);
         }
     }
 }
@@ -148,9 +150,9 @@ impl AwaitedResult {
             Ok(Response { kind: ResponseKind::Ok, .. }) => CallEnd::Result(ResponseKind::Ok),
             Ok(error) if attempts.has_result || !attempts.was_rejected => CallEnd::Result(error.kind),
             Ok(_) if attempts.may_have_run => CallEnd::Failed(MissingResult::OfWrite),
-            Ok(_) => CallEnd::Failed(MissingResult::WithoutEffect),
+            Ok(_) => CallEnd::Failed(MissingResult::OfRejectedWrite),
             Err(status) => CallEnd::Failed(match (status.executed_in_call(), status.executed()) {
-                (Executed::No, Executed::No) => MissingResult::WithoutEffect,
+                (Executed::No, Executed::No) => MissingResult::OfRejectedWrite,
                 (Executed::No, _) => MissingResult::OfEarlierCall,
                 _ => MissingResult::OfWrite,
             }),
@@ -163,7 +165,7 @@ impl AwaitedResult {
         let Some(handler) = Context::current_if_keyed() else { return };
         let is_write = method != Idempotency::Read;
 
-        let missing = if is_write { MissingResult::OfWrite } else { MissingResult::WithoutEffect };
+        let missing = if is_write { MissingResult::OfWrite } else { MissingResult::OfRead };
         update(&handler, |results| results.add(None, missing));
     }
 }
@@ -176,9 +178,11 @@ impl Drop for AwaitedResult {
             results.running_writes -= usize::from(self.is_write);
 
             match (self.end, self.is_write) {
-                (CallEnd::Result(kind), _) => results.handle_result(call, kind),
+                (CallEnd::Result(kind), is_write) => {
+                    results.handle_result(call, is_write && kind != ResponseKind::Ok)
+                }
                 (CallEnd::Failed(missing), true) => results.add(call, missing),
-                (CallEnd::Failed(_), false) => results.add(call, MissingResult::WithoutEffect),
+                (CallEnd::Failed(_), false) => results.add(call, MissingResult::OfRead),
                 (CallEnd::Dropped, true) => results.add(call, MissingResult::OfWrite),
                 // `try_join!` drops the other reads after a refusal, which stays the result.
                 (CallEnd::Dropped, false) => {}

@@ -16,7 +16,7 @@ use super::{
     statuses,
 };
 use crate::{
-    base::{Code, Reason, ResponseKind, Status, error_text},
+    base::{Reason, ResponseKind, Status, error_text},
     call::Response,
     codec::{Codec, CodecError},
     idempotency::{request::now, values::StoredResponse},
@@ -145,9 +145,7 @@ impl OpenStep {
                 | Reason::AlreadyCompleted
                 | Reason::RequestIdReused
         );
-        // With this code, the called method has `rerun`, and runs again for the next call.
-        let can_run_again = failure.code() == Code::Unavailable;
-        let is_refused = may_have_run_before && !can_run_again && run.has_unanswered_keyed_call(self.index);
+        let is_refused = may_have_run_before && run.has_unanswered_keyed_call(self.index);
         if is_refused {
             run.journal.set_needs_new_id(self.index, failure.reason() != Reason::DedupWindowExceeded);
         }

@@ -22,6 +22,7 @@ pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response)
     }
 
     let is_not_executed = context.response_extras().is_not_executed;
+    let is_step = context.head().step_of.is_some();
     let missing = context.missing_result();
 
     let cause = match missing {
@@ -29,16 +30,17 @@ pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response)
         _ if is_not_executed => return Ok(RunEnd::NotExecuted),
         Some(MissingResult::OfEarlierCall) => "a nested call may have run in an earlier attempt",
         _ if is_decided(route, error, missing) => return Ok(RunEnd::Decided),
+        _ if passes_on_refusal(context, missing) => return Ok(RunEnd::Undecided),
 
         // A step would store the error as its result, and never call again.
-        Some(_) if context.head().step_of.is_some() => "a nested call has failed",
+        _ if is_step => "the method has failed without `Context::final_error`",
         // Suppose that the first run has charged, and this one fails before it gets that receipt.
-        _ if context.is_rerun() && !passes_on_refusal(context, missing) => {
+        _ if context.is_rerun() => {
             "an earlier run may have taken effect, and this one has failed without `Context::final_error`"
         }
         _ => return Ok(RunEnd::Undecided),
     };
-    Err(outcome_unknown(route, cause, error))
+    Err(without_result(route, is_step, cause, error))
 }
 
 /// Returns whether an unmarked error is the result of a request whose nested writes all have a known outcome.
@@ -62,18 +64,21 @@ fn passes_on_refusal(context: &Context, missing: Option<MissingResult>) -> bool 
     missing.is_none() && context.response_extras().nested_failures.has_executed_error
 }
 
-/// With this reason, a cluster client neither retries the call nor counts it against the worker.
-fn outcome_unknown(route: &Route, cause: &str, error: &Response) -> Status {
+/// With these reasons, a cluster client neither retries the call nor counts it against the worker.
+fn without_result(route: &Route, is_step: bool, cause: &str, error: &Response) -> Status {
     let text = error_text::shorten(error.print_error(route.method).text);
-    let status = |code, advice: &str| {
+    let status = |code, reason, advice: &str| {
         let message =
             format!("{cause}, so the request has no result; {advice}; the method has returned: {text}");
-        Status::with_code(code, Reason::OutcomeUnknown, Executed::Unknown, message)
+        Status::with_code(code, reason, Executed::Unknown, message)
     };
 
-    if route.rerun_on_unknown {
-        status(Code::Unavailable, "retry with the same request id").with_retry_after(RERUN_DELAY)
-    } else {
-        status(Code::Unknown, "check the data that the method changes before you send a new request id")
+    if !route.rerun_on_unknown {
+        let advice = "check the data that the method changes before you send a new request id";
+        return status(Code::Unknown, Reason::OutcomeUnknown, advice);
     }
+
+    // After `OutcomeUnknown`, a step waits for an operator.
+    let reason = if is_step { Reason::StepIncomplete } else { Reason::OutcomeUnknown };
+    status(Code::Unavailable, reason, "retry with the same request id").with_retry_after(RERUN_DELAY)
 }

@@ -388,6 +388,35 @@ async fn a_step_does_not_store_an_outage_that_its_method_passes_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_step_does_not_store_an_error_that_its_method_has_not_recorded() {
+    let inner = TestShop::new(|ctx, _| async move {
+        if ctx.is_rerun() { Ok(()) } else { Err("the database is away".into()) }
+    });
+    let outer = TestShop::new(move |ctx, _| {
+        let inner = inner.client.clone();
+        async move { Ok(ctx.run_step("order", |id| inner.rerun(id)).await?) }
+    });
+
+    assert_eq!(outer.client.rerun(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    outer.client.rerun(ID).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_cleanup_does_not_make_a_rejected_write_final() {
+    let shop = TestShop::new(|ctx, bank| async move {
+        if ctx.is_rerun() {
+            return Ok(());
+        }
+        let rejected = within(&bank, 0).charge(ID, 0).await;
+        bank.decline().await.unwrap_err();
+        Ok(rejected?)
+    });
+
+    shop.client.typed_rerun(ID).await.unwrap_err();
+    shop.client.typed_rerun(ID).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_durable_method_records_a_refusal_before_its_first_step() {
     let shop = TestShop::new(|_, _| async { sold_out() });
 
