@@ -44,7 +44,7 @@ pub(crate) fn arguments() -> [Arg; 8] {
         arg!(<METHOD> "The full name, such as Orders/place"),
         arg!([ARGUMENTS] "A JSON object with the arguments by name, @FILE, or - for standard input")
             .default_value("{}"),
-        arg!(--api "Reads the arguments exactly as /api of the HTTP port does: bytes are base64, and each unknown field is an error"),
+        arg!(--api "Reads the arguments exactly as /api of the HTTP port does: bytes are base64, and an unknown field is an error even if it is null"),
         arg!(--worker <WORKER> "Calls only this worker: its label, address, or the start of its id"),
         arg!(--select <SELECTOR> "Calls only workers with these tags, such as zone=eu-1")
             .conflicts_with("worker"),
@@ -236,8 +236,8 @@ impl Invocation {
 
 /// Returns the message with the arguments, and its fallback. JSON that a worker has always accepted keeps its meaning.
 fn select_form(review: &Review<'_>, tagged: Bytes, plain: Bytes) -> Result<(Bytes, Option<Bytes>), String> {
-    if let Some(path) = review.findings.get(&Finding::Lost) {
-        return Err(Finding::Lost.message(path));
+    if let Some(path) = review.findings.get(&Finding::Misspelled) {
+        return Err(Finding::Misspelled.message(path));
     }
 
     review.findings.iter().for_each(|(finding, path)| output::note(finding.message(path)));
@@ -363,7 +363,7 @@ fn read_arguments(argument: &str) -> Result<String, String> {
     Ok(text::decode(&bytes).map_err(failed)?.to_owned())
 }
 
-/// A server ignores arguments that it does not know, for newer clients. A misspelled optional one would silently have no effect.
+/// Lists the parameters for a misspelled name, before any worker is called.
 fn reject_unknown_arguments(json: &str, name: &str, method: &MethodSchema) -> Result<(), String> {
     // Arguments can also be an array.
     let Ok(given) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text::trim(json)) else {

@@ -1,4 +1,4 @@
-//! Compares the JSON that a user has typed with the schema, to find values that a worker would ignore or misread.
+//! Compares the JSON that a user has typed with the schema, to find values that a worker would reject, ignore or misread.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use serde_json::Value;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Finding {
     /// An unknown field with a value, whose name resembles that of an absent optional one.
-    Lost,
+    Misspelled,
     /// Any other unknown field.
-    Ignored,
+    Unknown,
     /// A string for `Bytes`, which is base64 only under `/api`.
     TextForBytes,
     /// A value of unknown type that can contain any of the above.
@@ -24,8 +24,10 @@ pub(crate) enum Finding {
 impl Finding {
     pub(crate) fn message(self, path: &str) -> String {
         let problem = match self {
-            Self::Lost => "is an unknown field, so its value would be lost; correct or remove it",
-            Self::Ignored => "is an unknown field, and is ignored",
+            Self::Misspelled => "is an unknown field; correct or remove it",
+            Self::Unknown => {
+                "is not in the schema; the worker rejects it, unless it is null or a field that is ignored"
+            }
             Self::TextForBytes => {
                 r#"is sent as the bytes of its text; for base64, write {"$bytes": "…"}, or pass --api for arguments"#
             }
@@ -132,7 +134,7 @@ impl<'s> Review<'s> {
             if !is_known(fields, name) {
                 let is_misspelled = nearest_name(name, absent.iter().copied()).is_some();
                 let finding =
-                    if is_misspelled && !value.is_null() { Finding::Lost } else { Finding::Ignored };
+                    if is_misspelled && !value.is_null() { Finding::Misspelled } else { Finding::Unknown };
                 self.add(finding, &format!("{path}.{name}"));
             }
         }

@@ -52,5 +52,6 @@ mod support;
 mod tenants;
 mod test_logs;
 mod testkit;
+mod unknown_fields;
 mod without_gossip;
 mod workers;

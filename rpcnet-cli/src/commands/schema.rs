@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use clap::{ArgMatches, Command, arg};
+use clap::{ArgAction, ArgMatches, Command, arg};
 use rpcnet::{Reason, schema::Schema};
 
 use crate::{
@@ -15,9 +15,13 @@ pub(super) fn command() -> Command {
     let check = Command::new("check")
         .about("Lists the changes between two schemas with their effects on old and new clients")
         .after_help(
-            "Exit status: 0 without a breaking change, 1 with a breaking change, 2 if a file cannot be read.",
+            "Exit status: 1 for a breaking change or a type that cannot be checked, 2 if a file cannot be read, and otherwise 0.",
         )
-        .arg(arg!(--strict "Also exit with 1 for a warning, and for a type that cannot be checked"))
+        .arg(arg!(--strict "Also exit with 1 for a warning"))
+        .arg(
+            arg!(--"allow-unchecked" <LOCATION> "Accept a type that is listed as `not checked`, such as 'Orders/place arguments.extra'")
+                .action(ArgAction::Append),
+        )
         .arg(arg!(<OLD> "The schema file of the deployed version"))
         .arg(arg!(<NEW> "The schema file of the new version"));
     let fetch = Command::new("fetch")
@@ -42,11 +46,24 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
 fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let [old, new] = ["OLD", "NEW"]
         .map(|name| read_schema(arguments.get_one::<String>(name).expect("clap requires both files")));
-    let report = rpcnet::schema::check(&old?, &new?);
+    let mut report = rpcnet::schema::check(&old?, &new?);
+
+    let allowed = Vec::from_iter(arguments.get_many::<String>("allow-unchecked").into_iter().flatten());
+    report.unchecked.retain(|location| !allowed.contains(&location));
     output::lines("", Tone::Plain, &report.to_string());
 
-    let has_failed = if arguments.get_flag("strict") { !report.is_clean() } else { report.is_breaking() };
-    Ok(ExitCode::from(u8::from(has_failed)))
+    if let Some(location) = report.unchecked.first() {
+        let advice = format!(
+            "the check fails for a type that is not checked; if you review its changes yourself, pass --allow-unchecked '{location}'"
+        );
+        output::lines("", Tone::Plain, &advice);
+    }
+
+    let has_passed = match arguments.get_flag("strict") {
+        true => report.is_clean(),
+        false => !report.is_breaking() && report.unchecked.is_empty(),
+    };
+    Ok(ExitCode::from(u8::from(!has_passed)))
 }
 
 async fn fetch(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {

@@ -18,4 +18,5 @@ mod secrets;
 mod test_cluster;
 mod tier;
 mod typed_input;
+mod unchecked_types;
 mod why;

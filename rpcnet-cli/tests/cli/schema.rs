@@ -18,6 +18,11 @@ trait LimitedSearch {
     async fn count(&self, text: String, limit: u32) -> rpcnet::Result<usize>;
 }
 
+#[rpc_trait(name = "Search")]
+trait OptionalLimit {
+    async fn count(&self, text: String, limit: Option<u32>) -> rpcnet::Result<usize>;
+}
+
 /// Returns the exit status and the output.
 async fn run(arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rpcnet"));
@@ -45,10 +50,13 @@ async fn check_exits_with_1_only_for_a_breaking_change() {
     let new = write_file("new.json", &Schema::of::<LimitedSearchClient>().to_json());
     let report = "breaking: Search/count arguments: required argument `limit` added
     old client, new server: calls fail
-    new client, old server: calls succeed, the value is ignored
+    new client, old server: calls fail
 summary: changes=1 breaking=1 warnings=0
 ";
     assert_eq!(run(&["check", &old, &new]).await, (1, report.to_owned()));
+    assert_eq!(run(&["check", &new, &old]).await.0, 1);
+
+    let new = write_file("optional.json", &Schema::of::<OptionalLimitClient>().to_json());
     let (status, output) = run(&["check", &new, &old]).await;
     assert!(status == 0 && output.starts_with("warning: "), "{output}");
     assert_eq!(run(&["check", "--strict", &new, &old]).await, (1, output));

@@ -117,6 +117,9 @@ fn a_misspelled_field_is_an_error() {
         server.put(product, &[]).expect(2, &["unknown field", "prize"]);
     }
     server.put(r#"{"offer":{"kind":"Sale","prize":5}}"#, &["--api"]).expect(2, &["prize"]);
+    server.put(r#"{"offer":{"kind":"Sale","prize":5}}"#, &[]).expect(2, &["unknown field `prize`"]);
+    server.put(r#"{"parts":{"a":[{"Spare":{"price":5,"note":1}}]}}"#, &[]).expect(2, &["a[0].Spare.note`"]);
+    server.put(r#"{"size":1e999}"#, &[]).expect(2, &["note: ", "unknown field `size`"]);
     assert_eq!(server.runs.load(Relaxed), 0);
 
     let import = server.run(&["call", "Catalog/import"], "{}\n{\"prize\":5}\n");
@@ -131,7 +134,6 @@ fn doubtful_input_runs_with_a_note() {
     let server = TestServer::start();
 
     server.put(r#"{"prize":null}"#, &[]).expect(0, &["`product.prize`", "ignored"]);
-    server.put(r#"{"parts":{"a":[{"Spare":{"price":5,"note":1}}]}}"#, &[]).expect(0, &["a[0].Spare.note`"]);
     server.put(r#"{"offer":{"kind":"Sale"}}"#, &[]).expect(0, &["`product.offer`", "--api"]);
     server.put(r#"{"change":{"kind":"Image","value":"YWJj"}}"#, &[]).expect(0, &["`product.change", "--api"]);
     server
@@ -139,7 +141,6 @@ fn doubtful_input_runs_with_a_note() {
         .expect(0, &["`product.change.value` cannot be"]);
     server.put(r#"{"views":7,"image":{"$bytes":"YWJj"}}"#, &[]).expect(0, &["`product.views`"]);
     server.run(&["call", "Catalog/import"], r#"{"views":7}"#).expect(0, &["`item.views`"]);
-    server.put(r#"{"size":1e999}"#, &[]).expect(0, &["note: "]);
     server.put("{}", &["--timeout", "1M"]).expect(0, &["months"]);
     server.put("{}", &["--metadata", "role=a", "--metadata", "Role=b"]).expect(0, &["repeats a name"]);
 }

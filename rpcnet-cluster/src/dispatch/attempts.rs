@@ -10,8 +10,12 @@ use rpcnet::{Status, workspace::HandoverNote};
 use super::{
     call_report::{AttemptEnd, AttemptReport, CallReport},
     failed_attempts::{FailedAttempt, FailedAttempts},
+    unknown_fields::FieldSearch,
 };
-use crate::{base::NodeId, endpoint::Endpoint};
+use crate::{
+    base::{Instance, NodeId},
+    endpoint::Endpoint,
+};
 
 /// The attempts of a call that have ended, in the order of their end.
 #[derive(Debug)]
@@ -32,6 +36,8 @@ pub(super) struct AttemptLog {
     pub(super) runs_at_port: bool,
     /// Whether the program or a handover has shown that another client may have run the request id.
     pub(super) has_foreign_attempt: bool,
+    /// `Some` after a worker has refused a field of the call.
+    pub(super) field_search: Option<Box<FieldSearch>>,
 }
 
 impl AttemptLog {
@@ -47,6 +53,7 @@ impl AttemptLog {
             has_new_note: false,
             runs_at_port: false,
             has_foreign_attempt: false,
+            field_search: None,
         }
     }
 
@@ -86,6 +93,12 @@ impl AttemptLog {
         self.notes.truncate(CallReport::ATTEMPTS_MAX - 1);
         self.notes.push((worker, note));
         self.has_new_note = true;
+    }
+
+    pub(super) fn add_unknown_field(&mut self, worker: Instance, error: &Status) {
+        let mut refusing = self.field_search.take().map(|search| search.refusing).unwrap_or_default();
+        refusing.insert(worker);
+        self.field_search = Some(Box::new(FieldSearch { refusing, error: error.clone() }));
     }
 
     /// Adds a time without a running attempt.

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use rpcnet::MethodId;
 
 use super::{
-    hedge::HedgeController, pressure::Pressure, refusals::CommonRefusals, retry::Budget, settings::Resilience,
+    hedge::HedgeController, pressure::Pressure, refusals::CommonRefusals, retry::Budget,
+    settings::Resilience, unknown_fields::UnknownFields,
 };
 use crate::balance::MethodSpeed;
 
@@ -37,6 +38,7 @@ pub(super) struct MethodRecord {
     pub(super) budget: Budget,
     pub(super) hedging: HedgeController,
     pub(super) refusals: CommonRefusals,
+    pub(super) unknown_fields: UnknownFields,
     pub(super) speed: MethodSpeed,
     /// Whether an attempt has reached a worker that has the method.
     pub(super) exists: bool,
@@ -122,6 +124,7 @@ impl MethodRecord {
             budget: Budget::new(now, settings.retry_ratio, settings.retries_per_second_min),
             hedging: HedgeController::new(),
             refusals: CommonRefusals::default(),
+            unknown_fields: UnknownFields::default(),
             speed: MethodSpeed::new(now),
             exists: false,
             used_at: now,

@@ -38,6 +38,7 @@ mod status_reader;
 mod tests;
 mod turn;
 mod twins;
+mod unknown_fields;
 mod verdict;
 mod watch;
 

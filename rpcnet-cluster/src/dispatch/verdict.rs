@@ -58,6 +58,8 @@ pub(crate) enum Cost {
     Unsent,
     /// Like `Unsent`, but the worker is reachable, so the call can wait for it until its deadline.
     AtCapacity,
+    /// Nothing. The worker lacks a field of the call, and each other worker is tried once, without a delay.
+    UnknownField,
     /// One of `attempts_max`. Only another worker, with another version or configuration, can have another result.
     Refusal,
     /// One of `attempts_max`, and one retry of the budget.
@@ -125,6 +127,12 @@ impl Verdict {
             // It costs nothing, because each worker rejects a method only once.
             (Reason::UnknownMethod, false) => Self { fault: Some(Fault::MissingMethod), ..Self::UNSENT },
 
+            // The worker serves all other calls. It has looked for the record of a keyed call, and cannot have run that itself.
+            (Reason::IncompatibleMethod | Reason::UndecodableArguments, false)
+                if Sentence::UnknownField.is_in(status) =>
+            {
+                Self { retry: Retry::Elsewhere, cost: Cost::UnknownField, ..Self::UNSENT }
+            }
             (Reason::IncompatibleMethod | Reason::UndecodableArguments, false) => {
                 Self { retry: Retry::UnlessKeyed, ..Self::REFUSED }
             }
@@ -240,6 +248,8 @@ mod tests {
         UndecodableItem         nuy  IfIdempotent  Budget      Failed          ---  Error
         IncompatibleMethod      n    UnlessKeyed   Refusal     Failed          ---  -
         IncompatibleMethod      uy   Never         Budget      Failed          ---  -
+        UnknownField            n    Elsewhere     UnknownField  Unrelated     ---  -
+        UnknownField            uy   Never         Budget      Failed          ---  -
         Unauthenticated         n    Always        Refusal     Failed          ---  -
         Unauthenticated         uy   Never         Budget      Failed          ---  -
         PermissionDenied        n    Always        Refusal     Failed          ---  -
@@ -308,6 +318,8 @@ mod tests {
             [DeadlineExceeded, StoreUnavailable]
                 .map(|reason| (format!("{reason:?}+delay"), with_delay(reason))),
         );
+        let unknown_field = status(IncompatibleMethod).with_message(Sentence::UnknownField.to_string());
+        statuses.push(("UnknownField".to_owned(), unknown_field));
         statuses.push(("NoWorkers".to_owned(), status(NO_WORKERS)));
         statuses.push(("QuorumLost".to_owned(), status(QUORUM_LOST)));
         statuses.push((

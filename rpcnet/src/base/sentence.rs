@@ -1,7 +1,7 @@
 //! The errors that processes recognize by their text, because they share their reason with other errors or travel as text. No other code
 //! decides by the text of an error.
 //!
-//! Release 0.2.5 sends only these sentences, and reads them together with the reason, so neither may change. Give a new error a
+//! Other releases read these sentences together with the reason, so neither may change. Give a new error a
 //! [`Reason`](super::Reason) instead.
 
 use std::{fmt, net::SocketAddr};
@@ -48,6 +48,9 @@ pub enum Sentence {
     NotTls,
     /// A TLS handshake has failed because of a certificate. Many errors of RpcNet and of `rustls` contain this word.
     Certificate,
+    /// A call has an argument or a field that the server's version of the method lacks. Its reason stays that of other unreadable
+    /// calls, after which all clients try another worker.
+    UnknownField,
 }
 
 impl Sentence {
@@ -71,6 +74,7 @@ impl Sentence {
             Self::TlsHandshakeClosed => "tls handshake eof",
             Self::NotTls => "does not speak TLS",
             Self::Certificate => "certificate",
+            Self::UnknownField => "the method would lose this value",
         }
     }
 
@@ -199,6 +203,7 @@ mod tests {
             TlsHandshakeClosed,
             NotTls,
             Certificate,
+            UnknownField,
         ];
         let lines = all.map(|sentence| format!("{sentence:?}: {sentence}\n"));
         assert_eq!(lines.concat(), include_str!("../../fixtures/sentences.txt"));

@@ -286,7 +286,7 @@ pub enum Reason {
     ///
     /// The method ran. Compare the versions of both ends with [`schema::check`](crate::schema::check).
     UndecodableItem,
-    /// The server has another version of the method, and cannot read this call.
+    /// The server has another version of the method: it cannot read this call, or lacks an argument or a field that is not `None`.
     ///
     /// The method did not run. Compare the versions of both ends with [`schema::check`](crate::schema::check).
     IncompatibleMethod,

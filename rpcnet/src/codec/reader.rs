@@ -22,10 +22,20 @@ pub(super) type ReadValue<'f> = &'f mut dyn FnMut(&mut ErasedDeserializer<'_, '_
 
 /// Returns the value that `decode` reads.
 #[inline]
-pub(super) fn value_of<T: DeserializeOwned>(decode: impl FnOnce(ReadValue<'_>) -> Result<()>) -> Result<T> {
+pub(super) fn value_of<T: DeserializeOwned>(
+    decode: impl FnOnce(ReadValue<'_>) -> Result<Coverage>,
+) -> Result<T> {
     let mut value = None;
     decode(&mut |deserializer| T::deserialize(deserializer).map(|read| value = Some(read)))?;
     Ok(value.expect("a decoding succeeds only if it has read a value"))
+}
+
+/// Whether a type has used all of its message.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Coverage {
+    Complete,
+    /// It has skipped a value, or serde has copied one into a buffer, of which the type can ignore any part.
+    Uncertain,
 }
 
 /// Splits a message into items.
@@ -105,6 +115,7 @@ pub(super) struct Reader<'m, L: Lexer<'m>> {
     containers: Vec<(Syntax<'m, L::Container>, Position<'m>)>,
     implied: Option<Implied<'m>>,
     is_at_key: bool,
+    pub(super) coverage: Coverage,
 }
 
 /// How a container is written.
@@ -129,7 +140,13 @@ enum Implied<'m> {
 
 impl<'m, L: Lexer<'m>> Reader<'m, L> {
     pub(super) fn new(lexer: L) -> Self {
-        Self { lexer, containers: Vec::with_capacity(8), implied: None, is_at_key: false }
+        Self {
+            lexer,
+            containers: Vec::with_capacity(8),
+            implied: None,
+            is_at_key: false,
+            coverage: Coverage::Complete,
+        }
     }
 
     /// Reads a whole message within the limits for its length. An error gets its path.
@@ -175,6 +192,7 @@ impl<'m, L: Lexer<'m>> Reader<'m, L> {
 
     fn skip(&mut self) -> Result<Token<'m>> {
         self.is_at_key = false;
+        self.coverage = Coverage::Uncertain;
         let member = match self.containers.last() {
             Some((Syntax::Lexed(container), Position { key: Some(key), .. })) => Some((container, *key)),
             _ => None,
@@ -231,6 +249,7 @@ impl<'m, L: Lexer<'m>> Source<'m> for Reader<'m, L> {
             (Hint::Newtype(_), _) => return Ok(self.open(Token::Wrapper, Syntax::Transparent, hint)),
             (_, Some(implied)) => return self.read_implied(implied, hint),
             (Hint::Ignored, _) => return self.skip(),
+            _ if hint.is_buffer() => self.coverage = Coverage::Uncertain,
             _ => {}
         }
 

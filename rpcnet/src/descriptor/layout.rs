@@ -1,10 +1,6 @@
 //! The traced types of a method, and their fingerprint.
 
-use std::{
-    any::TypeId,
-    fmt,
-    sync::{Once, OnceLock},
-};
+use std::{any::TypeId, fmt, sync::OnceLock};
 
 use parking_lot::Mutex;
 
@@ -27,7 +23,6 @@ static LAYOUTS: Mutex<Vec<&MethodLayout>> = Mutex::new(Vec::new());
 pub struct MethodLayout {
     pub(crate) descriptor: &'static MethodDescriptor,
     pub(crate) fingerprint: u32,
-    warned_of_ignored: Once,
     /// Created by the first call to a server that lacks this version.
     pub(super) service: OnceLock<ServiceCheck>,
     pub(crate) arguments: Layout,
@@ -60,7 +55,6 @@ impl MethodLayout {
         let mut layout = Self {
             descriptor,
             fingerprint: 0,
-            warned_of_ignored: Once::new(),
             service: OnceLock::new(),
             arguments,
             request_item,
@@ -105,20 +99,12 @@ impl MethodLayout {
                 Placement::Taken { is_null } if is_optional => !is_null,
                 // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
                 Placement::Taken { .. } => has_version(Some(*index)),
-                Placement::Ignored if fingerprint != 0 => true,
-                // Other clients can leave out an `Option`, and send members that match no argument.
-                Placement::Ignored => {
-                    self.warned_of_ignored.call_once(|| {
-                        let method = self.descriptor.path;
-                        tracing::warn!(method, %unknown, missing, "a call lacks an argument, and has an unknown one that is ignored; if it was renamed, add `#[rpc(alias)]`");
-                    });
-                    false
-                }
+                Placement::Ignored => true,
             };
             if is_doubtful {
-                return Err(CodecError::new(format_args!(
-                    "unknown argument {unknown:.64} in place of `{missing}`"
-                )));
+                let error =
+                    CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{missing}`"));
+                return Err(error.into_unknown_field());
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     base::Attachment,
-    codec::{AnyValue, CodecError, Codecs, Layout, SharedMessage, WireValue},
+    codec::{AnyValue, CodecError, Codecs, Layout, SharedMessage, UnknownFields, WireValue},
     descriptor::MethodLayout,
     streaming::{
         Streaming,
@@ -23,7 +23,7 @@ type Items = Option<Streaming<Bytes>>;
 pub(crate) struct Marshaller<T, L: 'static = Layout> {
     pub(crate) encode: fn(&'static L, Codecs, T) -> Result<Encoded>,
     /// The large `Bytes` of the value can be a slice of the message.
-    pub(crate) decode: fn(&'static L, &Bytes, Items) -> Result<T>,
+    pub(crate) decode: fn(&'static L, &Bytes, Items, UnknownFields) -> Result<T>,
 }
 
 /// An encoded value.
@@ -56,7 +56,7 @@ impl<I: WireValue> Marshaller<Streaming<I>> {
             encode: |layout, codecs, items| {
                 Ok(Encoded { items: Some(encode_items(layout, codecs, items)), ..Encoded::default() })
             },
-            decode: |layout, _, items| Ok(decode_items(layout, items)),
+            decode: |layout, _, items, unknown| Ok(decode_items(layout, items, unknown)),
         }
     }
 }
@@ -74,8 +74,9 @@ impl<A: WireValue, I: WireValue> Marshaller<(A, Streaming<I>), MethodLayout> {
                 let encoded = encode_message(&layout.arguments, codecs, &arguments)?;
                 Ok(Encoded { items: Some(encode_items(&layout.request_item, codecs, items)), ..encoded })
             },
-            decode: |layout, message, items| {
-                Ok((decode_arguments(layout, message, None)?, decode_items(&layout.request_item, items)))
+            decode: |layout, message, items, unknown| {
+                let arguments = decode_arguments(layout, message, None, unknown)?;
+                Ok((arguments, decode_items(&layout.request_item, items, unknown)))
             },
         }
     }
@@ -103,14 +104,24 @@ fn encode_arguments<A: WireValue>(
     encode_message(&layout.arguments, codecs, &arguments)
 }
 
-fn decode_value<T: WireValue>(layout: &'static Layout, message: &Bytes, _: Items) -> Result<T> {
+fn decode_value<T: WireValue>(
+    layout: &'static Layout,
+    message: &Bytes,
+    _: Items,
+    unknown: UnknownFields,
+) -> Result<T> {
     let _shared = SharedMessage::new(message);
-    layout.decode(message)
+    layout.decode_with(message, unknown)
 }
 
-fn decode_arguments<A: WireValue>(layout: &'static MethodLayout, message: &Bytes, _: Items) -> Result<A> {
+fn decode_arguments<A: WireValue>(
+    layout: &'static MethodLayout,
+    message: &Bytes,
+    _: Items,
+    unknown: UnknownFields,
+) -> Result<A> {
     let _shared = SharedMessage::new(message);
-    layout.arguments.decode(message)
+    layout.arguments.decode_with(message, unknown)
 }
 
 fn encode_message(layout: &Layout, codecs: Codecs, value: &dyn AnyValue) -> Result<Encoded> {

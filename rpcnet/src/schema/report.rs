@@ -18,7 +18,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns whether a change is [`Severity::Breaking`].
+    /// Returns whether a change is [`Severity::Breaking`]. `rpcnet schema check` also fails for an [unchecked](Self::unchecked) part.
     pub fn is_breaking(&self) -> bool {
         self.count(Severity::Breaking) > 0
     }
@@ -54,7 +54,7 @@ pub struct Change {
 pub enum Effect {
     /// The calls succeed.
     Works,
-    /// The calls succeed, but the receiver ignores the value.
+    /// The calls succeed, but the receiver ignores the value. A server ignores no field, but rejects the call.
     Ignored,
     /// The schemas do not show the effect.
     Unknown,
@@ -67,12 +67,12 @@ pub enum Effect {
 /// The importance of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// A new method, or a change with which all calls succeed and the new version reads all values of the old one.
+    /// A new method or field, or a change with which all calls succeed and the new version reads all values of the old one.
     Info,
-    /// Some calls can fail, a value is no longer read, or the servers must be upgraded first.
+    /// Some calls can fail, a value is no longer read, or one end must be upgraded first.
     Warning,
-    /// The effect on old clients is [`Effect::AllFail`], they lack a field that [may be required](super::Presence::Unknown), or a value
-    /// can arrive changed without an error.
+    /// A server fails all calls of old clients, they lack a field that [may be required](super::Presence::Unknown), or a value can arrive
+    /// changed without an error. A removed field counts only if calls fail in both orders of a deployment.
     Breaking,
 }
 
@@ -82,6 +82,9 @@ impl fmt::Display for Report {
             writeln!(f, "{severity}: {location}: {description}")?;
             writeln!(f, "    old client, new server: {old_clients}")?;
             writeln!(f, "    new client, old server: {new_clients}")?;
+            if let Some(first) = upgraded_first(*old_clients, *new_clients) {
+                writeln!(f, "    order: upgrade the {first} first")?;
+            }
         }
         for location in &self.unchecked {
             writeln!(f, "not checked: {location}: the structure of the type is unknown")?;
@@ -92,6 +95,15 @@ impl fmt::Display for Report {
 
         let (breaking, warnings) = (self.count(Severity::Breaking), self.count(Severity::Warning));
         write!(f, "summary: changes={} breaking={breaking} warnings={warnings}", self.changes.len())
+    }
+}
+
+/// Returns the end that a deployment must start with, if only one order fails no call.
+fn upgraded_first(old_clients: Effect, new_clients: Effect) -> Option<&'static str> {
+    match (old_clients, new_clients) {
+        (Effect::Works | Effect::Ignored, Effect::SomeFail | Effect::AllFail) => Some("workers"),
+        (Effect::SomeFail | Effect::AllFail, Effect::Works | Effect::Ignored) => Some("clients"),
+        _ => None,
     }
 }
 

@@ -12,7 +12,7 @@ use futures_core::Stream;
 use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
     base::{Attachment, Executed, Reason, Status},
-    codec::{CodecError, Codecs, Layout, SharedMessage, WireValue},
+    codec::{CodecError, Codecs, Layout, SharedMessage, UnknownFields, WireValue},
     descriptor::VERSION_ADVICE,
     wire::flow_control::ItemQueue,
 };
@@ -30,11 +30,13 @@ pub(crate) fn encode_items<T: WireValue>(
 pub(crate) fn decode_items<T: WireValue>(
     layout: &'static Layout,
     items: Option<Streaming<Bytes>>,
+    unknown: UnknownFields,
 ) -> Streaming<T> {
     let items = items.unwrap_or_else(Streaming::empty);
     Streaming::from_source(ItemDecoder {
         item: PhantomData,
         layout,
+        unknown,
         items,
         batch: ItemQueue::default(),
         end: None,
@@ -95,6 +97,7 @@ impl<T: WireValue> ItemSource<Bytes> for ItemEncoder<T> {
 struct ItemDecoder<T> {
     item: PhantomData<fn() -> T>,
     layout: &'static Layout,
+    unknown: UnknownFields,
     items: Streaming<Bytes>,
     batch: ItemQueue,
     /// The end of `items`, which follows the items in `batch`.
@@ -103,7 +106,7 @@ struct ItemDecoder<T> {
 
 impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
     fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
-        let Self { layout, items, batch, end, .. } = self.get_mut();
+        let Self { layout, unknown, items, batch, end, .. } = self.get_mut();
         // Asks for one byte, so that a source in this process produces only the item that is read.
         if batch.is_empty()
             && end.is_none()
@@ -113,9 +116,9 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
         }
 
         let _shared = batch.first_large().and_then(|(item, _)| SharedMessage::new(item));
-        match batch
-            .pop_with(|item| layout.decode(item).map_err(|error| undecodable_item::<T>(item.len(), &error)))
-        {
+        match batch.pop_with(|item| {
+            layout.decode_with(item, *unknown).map_err(|error| undecodable_item::<T>(item.len(), &error))
+        }) {
             Some(item) => Poll::Ready(Some(item)),
             None => end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err))),
         }

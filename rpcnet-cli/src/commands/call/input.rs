@@ -62,7 +62,7 @@ fn send_lines(
             .map_err(|error| format!("line {number} of standard input is not JSON: {error}"))?;
         for (finding, path) in Review::of_item(service, item_type, &line).findings {
             let message = format!("line {number} of standard input: {}", finding.message(&path));
-            if finding == Finding::Lost {
+            if finding == Finding::Misspelled {
                 return Err(message);
             } else if finding != Finding::Hidden && reported.insert(finding) {
                 output::note(message);

@@ -203,7 +203,7 @@ pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result
 pub(super) fn is_rejection(status: &Status) -> bool {
     // A worker that cannot verify the HTTP client of a gateway can have its record from another gateway.
     let is_final = status.code() == Code::FailedPrecondition && status.reason() == Reason::PermissionDenied;
-    let is_refused = Verdict::of(status).cost == Cost::Refusal && !is_final;
+    let is_refused = matches!(Verdict::of(status).cost, Cost::Refusal | Cost::UnknownField) && !is_final;
 
     let rejects_all =
         matches!(status.reason(), Reason::Draining | Reason::UnknownMethod | Reason::RequestIdReused);

@@ -9,7 +9,12 @@ use rpcnet::{
 
 use super::{attempt::Attempt, room::RoomSearch, route::Route};
 use crate::{
-    dispatch::{call::Call, methods::MethodRecord, retry::GiveUpReason, verdict::Verdict},
+    dispatch::{
+        call::Call,
+        methods::MethodRecord,
+        retry::GiveUpReason,
+        verdict::{Cost, Verdict},
+    },
     metrics,
 };
 
@@ -60,6 +65,9 @@ pub(super) fn record_failure(
                 .pressure
                 .throttle
                 .handle_ended(now, verdict.is_overload && !verdict.lacks_records && is_early);
+        }
+        if verdict.cost == Cost::UnknownField {
+            record.unknown_fields.insert(now, status, &attempt.endpoint);
         }
         if verdict.is_overload {
             record.pressure.handle_rejected(now, attempt.endpoint.instance(), call.request.flow());

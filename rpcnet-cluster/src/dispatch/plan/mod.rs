@@ -185,6 +185,11 @@ impl<'a> Plan<'a> {
                 self.schedule.prevent_retry(GiveUpReason::MissingMethod);
                 AvailableWorkers::default()
             }
+            Err(Unavailable::UnknownField(error)) => {
+                self.last_failure = Some(error);
+                self.schedule.prevent_retry(GiveUpReason::NotRetryable);
+                AvailableWorkers::default()
+            }
         };
         match self.schedule.next_decision(now, &workers.statuses) {
             RetryDecision::Attempt { indexes } => {
@@ -481,6 +486,9 @@ impl<'a> Plan<'a> {
     fn record_failure(&mut self, now: Instant, attempt: &Attempt, failure: &Failure) {
         self.record_attempt(now, attempt, AttemptEnd::Failed(failure.status.clone()));
         accounting::record_failure(now, &self.call, &self.room, attempt, failure);
+        if Verdict::of_failure(failure).cost == Cost::UnknownField {
+            self.log.add_unknown_field(attempt.endpoint.instance(), &failure.status);
+        }
     }
 
     /// Passes a decisive failure to the schedule. It is the result of the call unless a retry follows.

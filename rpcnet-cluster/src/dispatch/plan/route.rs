@@ -2,7 +2,7 @@
 //!
 //! 1. `selection` keeps the workers that match the client's selector.
 //! 2. This file finds the [`Standing`] of each, and removes those that lack the method or that `load_shedding` finds full.
-//!    A routed call keeps only the worker of its key.
+//!    After a refusal, it also removes those that lack a field of the call. A routed call keeps only the first remaining worker of its key.
 //! 3. The retry schedule keeps the workers with the best rank: see `crate::endpoint::rank`.
 //! 4. `crate::balance` applies the zone, the subset, slow start and the strategy.
 //!
@@ -17,7 +17,7 @@ use super::load_shedding::is_below_max_load;
 use crate::{
     balance::PickScope,
     base::Standing,
-    dispatch::{attempts::AttemptLog, call::Call, placement::Placement, retry::RetrySchedule},
+    dispatch::{attempts::AttemptLog, call::Call, placement::Placement, retry::RetrySchedule, verdict::Cost},
     endpoint::{Endpoint, EndpointStatus},
     registry::{Snapshot, Worker},
 };
@@ -57,6 +57,8 @@ pub(super) enum Unavailable {
     Busy { worker_count: usize, ejected_count: usize },
     /// All workers have rejected the method as unknown.
     MissingMethod,
+    /// Each worker lacks a field of the call, or cannot be reached. Contains the last refusal.
+    UnknownField(Status),
 }
 
 impl Route<'_> {
@@ -240,9 +242,10 @@ impl Route<'_> {
         };
 
         if let Some(worker) = self.worker_of_port(snapshot) {
-            return Ok(with_statuses(vec![worker], false));
+            return self.remove_refusing(now, with_statuses(vec![worker], false));
         }
         if self.scope() != PickScope::All
+            && self.log.field_search.is_none()
             && let Some(subset) =
                 selection.subset_indexes(now, snapshot, self.call.request.method, is_suitable)
         {
@@ -258,6 +261,7 @@ impl Route<'_> {
             return Err(Unavailable::MissingMethod);
         }
         available.retain(|status| status.service < Standing::LacksMethod);
+        let mut available = self.remove_refusing(now, available)?;
 
         match self.call.placement() {
             Placement::Balanced => {}
@@ -265,6 +269,35 @@ impl Route<'_> {
             Placement::ById(_) => self.ignore_suspicion(now, &mut available),
         }
         self.apply_load_max(available)
+    }
+
+    /// Removes the workers that lack a field of the call. Returns an error if the call has tried all others in vain: a wait for their
+    /// connections would only delay the error of a wrong call.
+    fn remove_refusing<'w>(
+        &self,
+        now: Instant,
+        mut available: AvailableWorkers<'w>,
+    ) -> Result<AvailableWorkers<'w>, Unavailable> {
+        let Some(search) = &self.log.field_search else { return Ok(available) };
+        let processes =
+            self.call.with_record(now, |record| record.unknown_fields.refusing_processes(&search.error));
+        let is_pinned = |instance| self.schedule.pinned_to() == Some(instance);
+
+        let mut refusing = search.refusing.clone();
+        for worker in &available.workers {
+            if worker.endpoint().connected_process().is_some_and(|process| processes.contains(&process)) {
+                refusing.insert(worker.instance());
+            }
+        }
+        available.retain(|status| is_pinned(status.instance) || !refusing.contains(&status.instance));
+
+        let is_exhausted = |status: &EndpointStatus| {
+            !is_pinned(status.instance) && self.schedule.last_cost(status.instance) == Some(Cost::Unsent)
+        };
+        if available.statuses.iter().all(is_exhausted) {
+            return Err(Unavailable::UnknownField(search.error.clone()));
+        }
+        Ok(available)
     }
 
     /// Removes the workers that have reached `load_max`. Returns an error if at least one worker is not ejected and all such

@@ -225,6 +225,11 @@ impl RetrySchedule {
         self.attempt_counts.get(instance) > 0
     }
 
+    /// Returns the cost of the last failure on this worker.
+    pub(crate) fn last_cost(&self, instance: Instance) -> Option<Cost> {
+        self.last_costs.get(&instance).copied()
+    }
+
     /// Starts no further attempt. The running ones can still succeed, and an earlier reason stays.
     pub(crate) fn prevent_retry(&mut self, reason: GiveUpReason) {
         self.give_up_reason.get_or_insert(reason);
@@ -325,6 +330,10 @@ impl RetrySchedule {
                 // The call can now return to the overloaded worker.
                 self.is_retry_free = self.is_retry_free && !budget.withdraw(now);
                 self.handle_refusal(now, failure.is_refusal_common);
+            }
+            Cost::UnknownField => {
+                (self.reached_worker, self.unavailable_since) = (true, None);
+                self.not_before.untried_worker = now;
             }
             Cost::Budget => self.handle_sent_failure(now, failure, budget, random),
             cost @ (Cost::Unsent | Cost::AtCapacity) => {

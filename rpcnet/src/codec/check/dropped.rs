@@ -28,7 +28,7 @@ use crate::{
             hash::hash,
         },
         named,
-        reader::ReadValue,
+        reader::{Coverage, ReadValue},
     },
 };
 
@@ -49,7 +49,7 @@ pub(in crate::codec) fn decode_boxed(
     read: ReadBoxed,
     message: &[u8],
     parameters: Option<Parameters<'_>>,
-) -> Result<BoxedValue> {
+) -> Result<(BoxedValue, Coverage)> {
     let mut value = None;
     let store: ReadValue<'_> = &mut |deserializer| read(deserializer).map(|decoded| value = Some(decoded));
     let (result, failures) = Failures::observe(|| match Codec::of_message(message) {
@@ -57,12 +57,12 @@ pub(in crate::codec) fn decode_boxed(
         _ => json::decode_with(message, parameters, store),
     });
 
-    result?;
+    let coverage = result?;
     let value = value.expect("a decoding succeeds only if it has read a value");
     if failures.count > 0 {
         check(message, parameters, &*value, read)?;
     }
-    Ok(value)
+    Ok((value, coverage))
 }
 
 /// [`decode_boxed`] for a known type.
@@ -73,7 +73,7 @@ pub(crate) fn decode<T: serde::Serialize + serde::de::DeserializeOwned + 'static
 ) -> Result<T> {
     use crate::codec::any_value::{read_boxed, unbox};
 
-    unbox(decode_boxed(read_boxed::<T>, message, parameters))
+    unbox(decode_boxed(read_boxed::<T>, message, parameters).map(|(value, _)| value))
 }
 
 fn check(
@@ -106,7 +106,10 @@ fn check(
     backtracking::limit(text.len(), Clocks::SYSTEM, || {
         let Some((node, reason)) = search.find(&lacking)? else { return Ok(()) };
         let names = parameters.map(|parameters| parameters.names);
-        Err(locate_in_message(names, &received.positions(node), CodecError::new(reason)))
+
+        let error = CodecError::new(reason);
+        let error = if reason == UNKNOWN_VARIANT { error.into_unknown_field() } else { error };
+        Err(locate_in_message(names, &received.positions(node), error))
     })
 }
 
@@ -141,7 +144,7 @@ impl Lacking {
                 part.and_then(|part| self.collect(received, decoded, element, part));
             }
         } else if received.nodes[node].kind == Kind::Object {
-            let members = members(received, node);
+            let members = received.entries(node);
             let (keys, _) = decoded.pair_members(received, members.iter().copied(), part)?;
             let (mut lacking, mut names) = (Vec::new(), 0);
 
@@ -160,18 +163,6 @@ impl Lacking {
             }
         }
         Some(())
-    }
-}
-
-/// Returns the keys and values of an object, or of the pairs in `{"$map":…}`.
-fn members(received: &Received<'_>, object: usize) -> Vec<(usize, usize)> {
-    let entry = |pair| received.children(pair).next().zip(received.children(pair).nth(1));
-
-    match received.members(object).next() {
-        Some((key, pairs)) if received.nodes[key].text == json::MAP_TAG.trim_matches('"') => {
-            received.children(pairs).filter_map(entry).collect()
-        }
-        _ => received.members(object).collect(),
     }
 }
 

@@ -2,7 +2,10 @@
 
 use crate::codec::{
     CodecError, NESTING_DEPTH_MAX,
-    json::cursor::{self, Cursor, Scratch},
+    json::{
+        self,
+        cursor::{self, Cursor, Scratch},
+    },
     model::{hash::hash, position::Position},
 };
 
@@ -80,6 +83,24 @@ impl<'t> Received<'t> {
     /// Returns the keys and values of an object.
     pub(in crate::codec) fn members(&self, object: usize) -> impl Iterator<Item = (usize, usize)> + Clone {
         self.children(object).step_by(2).map(|key| (key, self.end(key)))
+    }
+
+    /// Returns the [tag](json::TAGS) of an object that stands for another value.
+    pub(in crate::codec) fn tag_of(&self, object: usize) -> Option<&'static str> {
+        let (key, _) = self.members(object).next()?;
+        json::TAGS.into_iter().find(|tag| tag.trim_matches('"') == self.nodes[key].text)
+    }
+
+    /// Returns the keys and values of an object, or of the pairs in `{"$map":…}`.
+    pub(in crate::codec) fn entries(&self, object: usize) -> Vec<(usize, usize)> {
+        let entry = |pair| self.children(pair).next().zip(self.children(pair).nth(1));
+
+        match self.members(object).next() {
+            Some((_, pairs)) if self.tag_of(object) == Some(json::MAP_TAG) => {
+                self.children(pairs).filter_map(entry).collect()
+            }
+            _ => self.members(object).collect(),
+        }
     }
 
     pub(in crate::codec) fn end(&self, node: usize) -> usize {

@@ -17,14 +17,14 @@ use crate::codec::{
 
 type Result<T> = std::result::Result<T, CodecError>;
 
-pub(super) struct JsonLexer<'t> {
-    pub(super) cursor: Cursor<'t>,
-    pub(super) scratch: Scratch<'t>,
+pub(in crate::codec) struct JsonLexer<'t> {
+    pub(in crate::codec) cursor: Cursor<'t>,
+    pub(in crate::codec) scratch: Scratch<'t>,
 }
 
 /// How a container is written.
 #[derive(Clone, Copy)]
-pub(super) enum Brackets {
+pub(in crate::codec) enum Brackets {
     Array,
     /// Also `{"$some":…}`.
     Object,

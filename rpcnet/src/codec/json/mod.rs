@@ -8,7 +8,7 @@
 
 pub(super) mod arguments;
 pub(super) mod cursor;
-mod lexer;
+pub(super) mod lexer;
 pub(super) mod number;
 mod writer;
 
@@ -29,7 +29,7 @@ use super::{
         arguments::{ArgumentNames, Parameters, ReadOptional, Renamed},
         erased::{ErasedSerialize, Source},
     },
-    reader::{self, ReadValue, Reader},
+    reader::{self, Coverage, ReadValue, Reader},
 };
 
 pub(super) const BYTES_TAG: &str = r#""$bytes""#;
@@ -40,7 +40,7 @@ pub(super) const SOME_TAG: &str = r#""$some""#;
 pub(super) const RAW_TAG: &str = r#""$serde_json::private::RawValue""#;
 /// [`RAW_TAG`] without its quotes, which is also the name of the type.
 pub(super) const RAW_KEY: &str = "$serde_json::private::RawValue";
-const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
+pub(super) const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
 
 /// Appends a message to `out`, and returns the names of the fields that it leaves out. Leaves `out` unchanged if this fails.
 pub(super) fn encode(
@@ -71,7 +71,7 @@ pub(super) fn decode_with(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
     read: ReadValue<'_>,
-) -> Result<(), CodecError> {
+) -> Result<Coverage, CodecError> {
     // Only arguments can be followed by their original form.
     let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
     let arguments =
@@ -81,7 +81,13 @@ pub(super) fn decode_with(
 
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
     let names = parameters.map(|parameters| parameters.names);
-    Reader::new(lexer(text, &mut Vec::new())).decode(message.len(), names, is_missing, read)
+
+    let mut space = Vec::new();
+    let mut reader = Reader::new(lexer(text, &mut space));
+    reader.decode(message.len(), names, is_missing, read)?;
+
+    let has_unknown_argument = arguments.is_some_and(|arguments| arguments.first_ignored().is_some());
+    Ok(if has_unknown_argument { Coverage::Uncertain } else { reader.coverage })
 }
 
 fn lexer<'t>(text: &'t str, space: &'t mut Vec<u8>) -> JsonLexer<'t> {

@@ -33,6 +33,7 @@ use super::{
         erased::ErasedSerialize,
     },
     named, plain,
+    reader::Coverage,
     reflect::{Ambiguity, Graph, Trace, Traceable},
 };
 use crate::base::Attachment;
@@ -70,6 +71,14 @@ impl From<Codec> for Codecs {
     fn from(codec: Codec) -> Self {
         Self { bincode: codec == Codec::Bincode, named: codec == Codec::Named, attachments: false }
     }
+}
+
+/// The treatment of an argument or a field that the type of a message lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnknownFields {
+    Ignore,
+    /// The decoding fails, unless the value is `None`.
+    Reject,
 }
 
 /// The type of a message, for code that is not generic.
@@ -303,14 +312,29 @@ impl Layout {
         }
     }
 
-    /// Decodes a message of any codec.
+    /// Returns whether the description can be equal for versions with different fields, because the trace has missed a part.
+    pub(crate) fn has_hidden_parts(&self) -> bool {
+        self.check.is_some()
+    }
+
+    /// Decodes a message of any codec, and ignores its unknown fields.
     #[inline]
     pub(crate) fn decode<T: Serialize + DeserializeOwned + 'static>(
         &self,
         message: &[u8],
     ) -> Result<T, CodecError> {
+        self.decode_with(message, UnknownFields::Ignore)
+    }
+
+    /// Decodes a message of any codec.
+    #[inline]
+    pub(crate) fn decode_with<T: Serialize + DeserializeOwned + 'static>(
+        &self,
+        message: &[u8],
+        unknown: UnknownFields,
+    ) -> Result<T, CodecError> {
         if !matches!(Codec::of_message(message), Codec::Bincode) {
-            return unbox(self.decode_boxed(const { &Traceable::of::<T>() }, message));
+            return unbox(self.decode_boxed(const { &Traceable::of::<T>() }, message, unknown));
         }
 
         let decoded = bincode::decode(message);
@@ -321,13 +345,24 @@ impl Layout {
     }
 
     /// Decodes a message of any codec as a value of `traced`.
-    fn decode_boxed(&self, traced: &Traceable, message: &[u8]) -> Result<BoxedValue, CodecError> {
+    fn decode_boxed(
+        &self,
+        traced: &Traceable,
+        message: &[u8],
+        unknown: UnknownFields,
+    ) -> Result<BoxedValue, CodecError> {
         let read = traced.deserialize;
         let decode = move |message: &[u8], parameters: Option<Parameters<'_>>| match parameters
             .filter(|_| message.starts_with(plain::PREFIX))
         {
             Some(parameters) => plain::decode_boxed(read, message, parameters),
-            None => dropped::decode_boxed(read, message, parameters),
+            None => {
+                let (value, coverage) = dropped::decode_boxed(read, message, parameters)?;
+                if unknown == UnknownFields::Reject && coverage == Coverage::Uncertain {
+                    plain::unknown::check(read, message, parameters, &*value)?;
+                }
+                Ok(value)
+            }
         };
         let discard =
             move |message: &[u8], parameters: Option<Parameters<'_>>| drop(decode(message, parameters));
@@ -344,14 +379,19 @@ impl Layout {
         self.checks_left.store(Self::CHECKS_AFTER_FAILURE, Relaxed);
     }
 
+    /// Returns the error of a message that cannot be decoded, or that has a value which the type would ignore.
+    pub(crate) fn check_fields(&self, message: &[u8]) -> Result<(), CodecError> {
+        self.decode_boxed(&self.message_type.whole, message, UnknownFields::Reject).map(drop)
+    }
+
     /// Decodes a message, and passes its value to a function.
     pub(crate) fn with_value(&self, message: &[u8], use_value: UseValue<'_>) -> Result<(), CodecError> {
-        use_value(&*self.decode_boxed(&self.message_type.whole, message)?)
+        use_value(&*self.decode_boxed(&self.message_type.whole, message, UnknownFields::Ignore)?)
     }
 
     /// Decodes a message, and encodes its value as a generated client does.
     fn encode_again(&self, message: &[u8], out: &mut BytesMut) -> Result<(), CodecError> {
-        let value = self.decode_boxed(&self.message_type.whole, message)?;
+        let value = self.decode_boxed(&self.message_type.whole, message, UnknownFields::Ignore)?;
         match self.encode_bincode(&*value, out, None) {
             Ok(()) => Ok(()),
             Err(_) => self.encode_with_names(Codec::Json, true, &*value, out),

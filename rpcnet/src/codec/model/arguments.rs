@@ -43,7 +43,7 @@ pub(crate) struct Renamed {
 pub(crate) enum Placement {
     /// The same position in lists of the same length. Decoding takes the one for the other.
     Taken { is_null: bool },
-    /// Any other place. Decoding ignores the value, although the missing argument can hold it.
+    /// Any other place. The missing argument could hold the value.
     Ignored,
 }
 
@@ -137,6 +137,11 @@ impl<V: Copy + PartialEq> Arguments<V> {
         }
     }
 
+    /// Returns the name of an unknown argument that has a value.
+    pub(in crate::codec) fn first_ignored(&self) -> Option<&str> {
+        self.ignored.first().map(|(name, _)| name.as_str())
+    }
+
     pub(in crate::codec) fn is_missing(&self, index: usize) -> bool {
         self.values[index].is_none()
     }
@@ -187,6 +192,7 @@ pub(in crate::codec) fn unknown_name<'k>(
         None => "no name is similar".to_owned(),
     };
     CodecError::new(format_args!("unknown {kind} `{}` ({advice})", shorten(name).escape_debug()))
+        .into_unknown_field()
 }
 
 /// Adds its position to an error in the tuple of arguments, starting with the name of the argument.

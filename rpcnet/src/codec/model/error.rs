@@ -36,6 +36,7 @@ enum Cause {
     Value,
     Syntax,
     Receiver,
+    UnknownField,
 }
 
 impl CodecError {
@@ -67,6 +68,23 @@ impl CodecError {
     /// Returns whether the state of this process can be the cause, so that another attempt can succeed.
     pub(crate) fn is_temporary(&self) -> bool {
         self.0.cause == Cause::Receiver
+    }
+
+    pub(crate) fn into_unknown_field(mut self) -> Self {
+        self.0.cause = Cause::UnknownField;
+        self
+    }
+
+    /// Returns whether the message has an argument or a field that the type lacks, so that another version can accept it.
+    pub(crate) fn is_unknown_field(&self) -> bool {
+        self.0.cause == Cause::UnknownField
+    }
+
+    pub(in crate::codec) fn with_cause_of(mut self, other: &Self) -> Self {
+        if other.0.cause != Cause::Syntax {
+            self.0.cause = other.0.cause;
+        }
+        self
     }
 
     fn with_field(mut message: String, field: Option<FieldError>) -> Self {
@@ -140,7 +158,7 @@ impl de::Error for CodecError {
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
         let message = de::value::Error::unknown_field(field, expected);
-        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into()))
+        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into())).into_unknown_field()
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {

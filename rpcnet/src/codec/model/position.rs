@@ -76,5 +76,5 @@ pub(in crate::codec) fn locate_error(
         in_type.unwrap_or_default(),
         at_path.unwrap_or_default()
     ));
-    if error.is_temporary() { located.into_temporary() } else { located }
+    located.with_cause_of(&error)
 }

@@ -8,6 +8,7 @@
 //! a list of structs, and 2.6 times for floats. CBOR has extensions for shared strings and lists of numbers, but these crates
 //! do not write them.
 
+mod content;
 mod cursor;
 mod excerpt;
 mod lexer;
@@ -20,11 +21,11 @@ use bytes::BytesMut;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::to_json::to_json;
+pub(super) use self::{content::have_same_content, excerpt::Excerpt, writer::Written};
 use self::{
     cursor::{Cursor, Element, Message},
     writer::Writer,
 };
-pub(super) use self::{excerpt::Excerpt, writer::Written};
 use super::{
     CodecError,
     check::outline::{Outline, Tee},
@@ -32,7 +33,7 @@ use super::{
         arguments::{ArgumentNames, Arguments, Parameters, ReadOptional, Renamed, TuplePart, tuple_depth},
         erased::ErasedSerialize,
     },
-    reader::{self, ReadValue, Reader},
+    reader::{self, Coverage, ReadValue, Reader},
 };
 
 /// The first bytes of each message. They start with the prefix of JSON, because the protocol keeps only that out of bincode.
@@ -93,7 +94,7 @@ pub(super) fn decode_with(
     bytes: &[u8],
     parameters: Option<Parameters<'_>>,
     read: ReadValue<'_>,
-) -> Result<(), CodecError> {
+) -> Result<Coverage, CodecError> {
     let message = Message::parse(bytes)?;
     let arguments = parameters.and_then(|parameters| match_arguments(parameters, &message)).transpose()?;
 
@@ -102,7 +103,10 @@ pub(super) fn decode_with(
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
 
     reader.decode(bytes.len(), parameters.map(|parameters| parameters.names), is_missing, read)?;
-    reader.lexer.check_end()
+    reader.lexer.check_end()?;
+
+    let has_unknown_argument = arguments.is_some_and(|arguments| arguments.first_ignored().is_some());
+    Ok(if has_unknown_argument { Coverage::Uncertain } else { reader.coverage })
 }
 
 /// Returns the arguments that can have other names in the message. [`decode`] reports all errors.

@@ -1,10 +1,13 @@
-//! Splits plain JSON into items, and records which values serde has copied into a buffer.
+//! Splits plain JSON, or JSON with tags, into items, and records which values serde has copied into a buffer.
 
 use std::collections::BTreeSet;
 
 use super::{Result, scalar};
 use crate::codec::{
-    json::cursor::{self, Cursor, Scratch},
+    json::{
+        cursor::{self, Cursor, Scratch},
+        lexer::{Brackets, JsonLexer},
+    },
     model::{
         arguments::{letters, unknown_name},
         erased::{Hint, Scalar, Token},
@@ -14,6 +17,14 @@ use crate::codec::{
 
 /// The name in probes that no field and no variant has.
 pub(super) const UNKNOWN_NAME: &str = "\0";
+
+/// The kind of JSON in a message.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Dialect {
+    Plain,
+    /// [`Codec::Json`](crate::Codec::Json), whose values need no conversion.
+    Tagged,
+}
 
 /// The meaning of a value in a buffer, whose type the lexer cannot see.
 #[derive(Clone, Copy, PartialEq)]
@@ -88,13 +99,13 @@ impl Observations {
 }
 
 pub(super) struct PlainLexer<'t> {
-    cursor: Cursor<'t>,
+    json: JsonLexer<'t>,
+    dialect: Dialect,
     /// The [offset](Cursor::offset_in_key) of the places, inside a key.
     offset: usize,
     /// The cursors and offsets behind the keys whose content is being read as JSON.
     outer: Vec<(Cursor<'t>, usize)>,
     text_len: usize,
-    scratch: Scratch<'t>,
     /// The form for each place. Empty if all values are read as they are written.
     forms: &'t [Form],
     probe: Option<(Probe, &'t BTreeSet<usize>)>,
@@ -125,6 +136,8 @@ pub(super) enum Container<'t> {
     },
     /// A list of a probe, with this length.
     Injected(usize),
+    /// An array, `$some` or `$map` in JSON with tags.
+    Tagged(Brackets),
 }
 
 type PlainItem<'t> = Item<'t, Container<'t>>;
@@ -132,17 +145,18 @@ type PlainItem<'t> = Item<'t, Container<'t>>;
 impl<'t> PlainLexer<'t> {
     /// `probe` comes with the places to which it applies.
     pub(super) fn new(
+        dialect: Dialect,
         text: &'t str,
         space: &'t mut Vec<u8>,
         forms: &'t [Form],
         probe: Option<(Probe, &'t BTreeSet<usize>)>,
     ) -> Self {
         Self {
-            cursor: Cursor::new(text),
+            json: JsonLexer { cursor: Cursor::new(text), scratch: Scratch::with_keys(space, text) },
+            dialect,
             offset: 0,
             outer: Vec::new(),
             text_len: text.len(),
-            scratch: Scratch::with_keys(space, text),
             forms,
             probe,
             injected: Vec::new(),
@@ -153,12 +167,12 @@ impl<'t> PlainLexer<'t> {
     /// Returns the place of the next value. Continues behind a key whose JSON has ended.
     #[inline]
     pub(super) fn next_place(&mut self) -> usize {
-        if self.cursor.peek().is_none()
+        if self.json.cursor.peek().is_none()
             && let Some(outer) = self.outer.pop()
         {
-            (self.cursor, self.offset) = outer;
+            (self.json.cursor, self.offset) = outer;
         }
-        self.offset + self.cursor.place()
+        self.offset + self.json.cursor.place()
     }
 
     fn mark(&mut self, place: usize, mark: Mark) {
@@ -176,7 +190,7 @@ impl<'t> PlainLexer<'t> {
     /// Returns the cursor for a shortcut, which would skip a probe.
     #[inline]
     fn unprobed(&mut self) -> Option<&mut Cursor<'t>> {
-        self.probe.is_none().then_some(&mut self.cursor)
+        self.probe.is_none().then_some(&mut self.json.cursor)
     }
 
     fn take_injected(&mut self, injected: Injected<'t>, hint: &Hint) -> PlainItem<'t> {
@@ -194,13 +208,26 @@ impl<'t> PlainLexer<'t> {
         }
     }
 
+    fn take_tagged(&mut self, hint: &Hint, place: usize, probe: Option<Probe>) -> Result<PlainItem<'t>> {
+        Ok(match self.json.take(hint, false)? {
+            Item::Open(Token::Map, Brackets::Object) => open_object(hint, place, probe),
+            Item::Open(token, brackets) => Item::Open(token, Container::Tagged(brackets)),
+            Item::Scalar(token) => Item::Scalar(token),
+            Item::String(string) => Item::String(string),
+            Item::Bytes(bytes) => Item::Bytes(bytes),
+            Item::Numbers(number_type, bytes) => Item::Numbers(number_type, bytes),
+            Item::Some => Item::Some,
+            Item::Key(key) => Item::Key(key),
+        })
+    }
+
     /// A key whose type is not a string contains its JSON.
     fn take_key(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
-        if matches!(hint, Hint::Option) && !self.cursor.rest().starts_with(r#""null""#) {
+        if matches!(hint, Hint::Option) && !self.json.cursor.rest().starts_with(r#""null""#) {
             return Ok(Item::Some);
         }
 
-        let key = self.scratch.take_string(&mut self.cursor)?;
+        let key = self.json.scratch.take_string(&mut self.json.cursor)?;
         let contains_json = match hint {
             Hint::Scalar(Scalar::Bytes) => return self.store_bytes(key),
             _ if form == Form::Base64 => return self.store_bytes(key),
@@ -213,18 +240,18 @@ impl<'t> PlainLexer<'t> {
             return Ok(self.string(key, hint, place));
         }
 
-        self.outer.push((self.cursor, self.offset));
-        (self.cursor, self.offset) = (Cursor::new(key), Cursor::offset_in_key(place, key));
+        self.outer.push((self.json.cursor, self.offset));
+        (self.json.cursor, self.offset) = (Cursor::new(key), Cursor::offset_in_key(place, key));
         Ok(Item::Key(key))
     }
 
     fn take_string(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
         if matches!(hint, Hint::Scalar(Scalar::Bytes)) || form == Form::Base64 {
-            let base64 = self.cursor.take_string()?;
+            let base64 = self.json.cursor.take_string()?;
             return self.store_bytes(&base64);
         }
 
-        let string = self.scratch.take_string(&mut self.cursor)?;
+        let string = self.json.scratch.take_string(&mut self.json.cursor)?;
         let number = match hint {
             Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) => scalar::integer(string),
             Hint::Scalar(Scalar::F32 | Scalar::F64) => scalar::non_finite(string),
@@ -242,11 +269,11 @@ impl<'t> PlainLexer<'t> {
     }
 
     fn store_bytes(&mut self, base64: &str) -> Result<PlainItem<'t>> {
-        self.scratch.store(&scalar::bytes(base64)?).map(Item::Bytes)
+        self.json.scratch.store(&scalar::bytes(base64)?).map(Item::Bytes)
     }
 
     fn take_number(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
-        let text = self.cursor.take_literal()?;
+        let text = self.json.cursor.take_literal()?;
         let converted = if form == Form::Converted { scalar::convert_number(text) } else { None };
         let number = converted.map_or_else(|| scalar::number(text, hint), Ok)?;
 
@@ -263,13 +290,19 @@ impl<'t> PlainLexer<'t> {
     fn advance_object(&mut self, added_key: &mut Option<&'t str>) -> Result<Next> {
         if let Some(key) = added_key.take() {
             self.injected = vec![Injected::Value(Replacement::Poison), Injected::Key(key)];
-        } else if self.cursor.take("}") {
+        } else if self.json.cursor.take("}") {
             return Ok(Next::End);
-        } else if matches!(self.probe_at(self.offset + self.cursor.place()), Some(Probe::Repeat)) {
-            *added_key = Some(self.scratch.take_string(&mut { self.cursor })?);
+        } else if matches!(self.probe_at(self.offset + self.json.cursor.place()), Some(Probe::Repeat)) {
+            *added_key = Some(self.json.scratch.take_string(&mut { self.json.cursor })?);
         }
         Ok(Next::Key)
     }
+}
+
+fn open_object<'t>(hint: &Hint, place: usize, probe: Option<Probe>) -> PlainItem<'t> {
+    let fields = if let Hint::Struct(_, fields) = hint { Some(*fields) } else { None };
+    let added_key = if let Some(Probe::Insert(name)) = probe { Some(name) } else { None };
+    Item::Open(Token::Map, Container::Object { place, fields, added_key })
 }
 
 impl<'t> Lexer<'t> for PlainLexer<'t> {
@@ -284,7 +317,7 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         let place = self.next_place();
         let probe = self.probe_at(place);
         if let Some(Probe::Replace(replacement)) = probe {
-            self.cursor.take_value()?;
+            self.json.cursor.take_value()?;
             return Ok(self.take_injected(Injected::Value(replacement), hint));
         }
 
@@ -294,19 +327,16 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
             form = self.forms.get(place).copied().unwrap_or(form);
         }
 
-        Ok(match self.cursor.peek() {
+        Ok(match self.json.cursor.peek() {
+            _ if self.dialect == Dialect::Tagged => self.take_tagged(hint, place, probe)?,
             _ if is_key => self.take_key(hint, place, form)?,
-            Some(b'n') if self.cursor.take("null") => Item::Scalar(Token::Unit),
+            Some(b'n') if self.json.cursor.take("null") => Item::Scalar(Token::Unit),
             _ if matches!(hint, Hint::Option) => Item::Some,
             Some(b'"') => self.take_string(hint, place, form)?,
-            Some(b'{') if self.cursor.take("{") => {
-                let fields = if let Hint::Struct(_, fields) = hint { Some(*fields) } else { None };
-                let added_key = if let Some(Probe::Insert(name)) = probe { Some(name) } else { None };
-                Item::Open(Token::Map, Container::Object { place, fields, added_key })
-            }
-            Some(b'[') if self.cursor.take("[") => Item::Open(Token::List, Container::Array { place }),
-            Some(b't') if self.cursor.take("true") => Item::Scalar(Token::Bool(true)),
-            Some(b'f') if self.cursor.take("false") => Item::Scalar(Token::Bool(false)),
+            Some(b'{') if self.json.cursor.take("{") => open_object(hint, place, probe),
+            Some(b'[') if self.json.cursor.take("[") => Item::Open(Token::List, Container::Array { place }),
+            Some(b't') if self.json.cursor.take("true") => Item::Scalar(Token::Bool(true)),
+            Some(b'f') if self.json.cursor.take("false") => Item::Scalar(Token::Bool(false)),
             _ => self.take_number(hint, place, form)?,
         })
     }
@@ -320,7 +350,9 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         match member {
             Some((Container::Object { fields: Some(fields), .. }, key)) if !fields.contains(&key) => {
                 // The review would accept the name if the type writes it.
-                if fields.iter().any(|field| letters(field).eq(letters(key))) {
+                if self.dialect == Dialect::Plain
+                    && fields.iter().any(|field| letters(field).eq(letters(key)))
+                {
                     return Err(unknown_name("field", key, fields.iter().copied()));
                 }
                 self.mark(place, Mark::Ignored);
@@ -330,7 +362,7 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
             Some((Container::Object { fields: None, .. }, _)) => self.mark(place, Mark::Untyped),
             _ => {}
         }
-        self.cursor.take_value().map(drop)
+        self.json.cursor.take_value().map(drop)
     }
 
     #[inline(always)]
@@ -338,12 +370,13 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         match container {
             Container::Array { place } => {
                 self.observed.last_container = *place;
-                Ok(if self.cursor.take("]") { Next::End } else { Next::Value })
+                Ok(if self.json.cursor.take("]") { Next::End } else { Next::Value })
             }
             Container::Object { place, added_key, .. } => {
                 self.observed.last_container = *place;
                 self.advance_object(added_key)
             }
+            Container::Tagged(brackets) => self.json.advance(brackets, count),
             Container::Injected(len) if count == *len => Ok(Next::End),
             Container::Injected(_) => {
                 self.injected.push(if count == 0 {
@@ -391,7 +424,11 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         if !self.injected.is_empty() {
             return Ok(None);
         }
+        if self.dialect == Dialect::Tagged {
+            return self.json.take_raw_json();
+        }
+
         self.next_place();
-        self.cursor.take_value().map(Some)
+        self.json.cursor.take_value().map(Some)
     }
 }

@@ -6,6 +6,8 @@
 //! Most types are decoded in one pass. For `tag`, `untagged` and `flatten`, serde copies a value into a buffer before its type is known.
 //! Such values are read as they are written. If the type rejects one, `conversions` finds the forms that it needs, or `locate` the path
 //! of the error. The `review` then checks each of them against the types of the decoded value.
+//!
+//! `unknown` uses the same review to find the ignored fields in the other codecs with names.
 
 mod conversions;
 mod error_details;
@@ -19,10 +21,11 @@ pub(crate) mod route_key;
 mod scalar;
 #[cfg(test)]
 mod tests;
+pub(super) mod unknown;
 
 use self::{
     conversions::Conversions,
-    lexer::Form,
+    lexer::{Dialect, Form},
     passes::{Pass, Passes, Target},
     review::Answers,
 };
@@ -70,7 +73,7 @@ fn decode_into(target: &mut Target, message: &[u8], parameters: Parameters<'_>) 
     let arguments = arguments::parse_known(parameters, &message[PREFIX.len()..])?;
     let text = arguments::to_tuple(&arguments);
     let is_missing = |index| arguments.is_missing(index);
-    let mut passes = Passes::new(target, &text, parameters.names, &is_missing);
+    let mut passes = Passes::new(target, Dialect::Plain, &text, Some(parameters.names), &is_missing);
 
     backtracking::limit(message.len(), Clocks::SYSTEM, || {
         let pass = passes.read()?;

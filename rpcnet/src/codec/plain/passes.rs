@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 
 use super::{
     Result,
-    lexer::{Form, Observations, PlainLexer, Probe, UNKNOWN_TAG},
+    lexer::{Dialect, Form, Observations, PlainLexer, Probe, UNKNOWN_TAG},
 };
 use crate::codec::{
     CodecError,
     any_value::{BoxedValue, ReadBoxed},
     check::{abridged::Abridged, received::Received},
     model::{
-        arguments::{locate_argument_error, locate_in_message},
+        arguments::{ArgumentNames, locate_argument_error, locate_in_message},
         budget::WorkBudget,
         erased::{ErasedDeserializer, ErasedSerialize},
         failures::Failures,
+        position::locate_error,
     },
     reader::Reader,
 };
@@ -52,9 +53,10 @@ impl Target {
 /// The arguments of a call, while they are decoded.
 pub(super) struct Passes<'a> {
     pub(super) target: &'a mut Target,
-    /// The tuple of the arguments.
+    dialect: Dialect,
+    /// The tuple of the arguments, or an item of a stream.
     text: &'a str,
-    names: &'a [&'static str],
+    names: ArgumentNames<'a>,
     is_missing: &'a dyn Fn(usize) -> bool,
     forms: Vec<Form>,
     pub(super) work: WorkBudget,
@@ -77,12 +79,14 @@ impl Pass {
 impl<'a> Passes<'a> {
     pub(super) fn new(
         target: &'a mut Target,
+        dialect: Dialect,
         text: &'a str,
-        names: &'a [&'static str],
+        names: ArgumentNames<'a>,
         is_missing: &'a dyn Fn(usize) -> bool,
     ) -> Self {
         Self {
             target,
+            dialect,
             text,
             names,
             is_missing,
@@ -130,7 +134,7 @@ impl<'a> Passes<'a> {
 
     /// Adds the path of a node to an error.
     pub(super) fn error_at(&self, received: &Received<'_>, node: usize, error: CodecError) -> CodecError {
-        locate_in_message(Some(self.names), &received.positions(node), error)
+        locate_in_message(self.names, &received.positions(node), error)
     }
 
     fn run(
@@ -141,7 +145,7 @@ impl<'a> Passes<'a> {
         let (text, forms) = abridged.unwrap_or((self.text, &self.forms));
 
         let mut space = Vec::new();
-        let mut reader = Reader::new(PlainLexer::new(text, &mut space, forms, probe));
+        let mut reader = Reader::new(PlainLexer::new(self.dialect, text, &mut space, forms, probe));
         let (result, failures) = Failures::observe(|| {
             self.target.read(&mut ErasedDeserializer::new(&mut reader, self.text.len()), probe.is_some())
         });
@@ -150,7 +154,10 @@ impl<'a> Passes<'a> {
         let read = text.len().saturating_sub(reader.lexer.next_place());
         self.work.spend(read.max(text.len() / 8) + WorkBudget::PER_PASS)?;
 
-        let locate = |error| locate_argument_error(self.names, self.is_missing, &reader.positions(), error);
+        let locate = |error| match self.names {
+            Some(names) => locate_argument_error(names, self.is_missing, &reader.positions(), error),
+            None => locate_error("", &reader.positions(), 0, error),
+        };
         let error = result.err().map(|error| [error.clone(), locate(error)]);
         Ok(Pass { error, observed: reader.lexer.observed, failures })
     }

@@ -19,6 +19,7 @@ use crate::codec::{
         decoded::{Decoded, PartKind},
         received::{Kind, Received},
     },
+    json,
     model::{arguments::unknown_name, hash::hash},
 };
 
@@ -78,6 +79,8 @@ enum Purpose<'p> {
     Sites(&'p mut [u64]),
     /// Rejects changed values, and collects the places of the strings that are base64.
     Check(&'p mut Vec<usize>),
+    /// Rejects only the ignored members that are not `null`. The JSON has tags.
+    Fields,
 }
 
 /// Returns the site of each converted node, and 0 for the others.
@@ -103,6 +106,11 @@ pub(super) fn check(
     Review::run(passes, pass, received, answers, Purpose::Check(&mut base64)).map(|()| base64)
 }
 
+/// Returns an error for the first member with a value that the types have ignored in JSON with tags.
+pub(super) fn check_fields(passes: &mut Passes<'_>, pass: &Pass, received: &Received<'_>) -> Result {
+    Review::run(passes, pass, received, &mut Answers::new(), Purpose::Fields)
+}
+
 impl Review<'_, '_> {
     fn run(
         passes: &mut Passes<'_>,
@@ -118,7 +126,7 @@ impl Review<'_, '_> {
                 Purpose::Sites(_) => {
                     pass.observed.mark(place) == Mark::Hidden && passes.form(place) == Form::Converted
                 }
-                Purpose::Check(_) => pass.observed.mark(place) != Mark::None,
+                Purpose::Check(_) | Purpose::Fields => pass.observed.mark(place) != Mark::None,
             };
             if let Some(parent) = received.parent(node) {
                 is_relevant[parent] |= is_relevant[node];
@@ -190,14 +198,18 @@ impl Review<'_, '_> {
             sites[node] = site.id;
         }
 
+        let has_tags = matches!(self.purpose, Purpose::Fields);
         match kind {
+            Kind::Object if has_tags && self.received.tag_of(node).is_some() => {
+                self.visit_tagged(node, part, site)
+            }
             Kind::Array | Kind::Object if part.is_none() && self.is_any_json(node, site)? => Ok(()),
             Kind::Array => self.visit_array(node, part, site),
             Kind::Object => self.visit_object(node, part, site),
             Kind::Key if node + 1 < self.received.end(node) && self.is_relevant[node + 1] => {
                 self.visit(node + 1, part, Site { id: hash(site.id), ..site })
             }
-            _ if is_converted || matches!(self.purpose, Purpose::Sites(_)) => Ok(()),
+            _ if is_converted || !matches!(self.purpose, Purpose::Check(_)) => Ok(()),
             Kind::String | Kind::Key => self.check_string(node, written, site),
             Kind::Number => self.check_number(node, written, site),
             Kind::Null | Kind::Bool | Kind::Opaque => Ok(()),
@@ -318,6 +330,24 @@ impl Review<'_, '_> {
         Ok(())
     }
 
+    /// Visits an object with a tag of the JSON codec. Only `$map` can contain a struct.
+    fn visit_tagged(&mut self, object: usize, part: Option<usize>, site: Site) -> Result {
+        let (received, decoded) = (self.received, self.decoded);
+        if received.tag_of(object) != Some(json::MAP_TAG) {
+            return Ok(());
+        }
+
+        let entries = received.entries(object);
+        let paired = part.and_then(|part| decoded.pair_members(received, entries.iter().copied(), part));
+
+        for (index, (key, value)) in entries.into_iter().enumerate() {
+            let written_key = paired.as_ref().and_then(|(keys, _)| keys[index]);
+            self.visit_child(key, written_key, (site, 0), Step::Key)?;
+            self.visit_child(value, written_key.map(|key| decoded.value_of(key)), (site, 0), Step::Any)?;
+        }
+        Ok(())
+    }
+
     /// Visits an object that the decoded value does not show.
     fn visit_unwritten_object(&mut self, object: usize, site: Site) -> Result {
         let received = self.received;
@@ -358,7 +388,11 @@ impl Review<'_, '_> {
     /// Returns an error if the types ignore a member that `part` lacks. Returns the name of its field if it is an alias.
     fn check_member(&mut self, key: usize, site: u64, part: Option<usize>) -> Result<Option<&'static str>> {
         let value = self.received.end(key);
-        let is_checked = matches!(self.purpose, Purpose::Check(_));
+        let is_checked = match self.purpose {
+            Purpose::Sites(_) => false,
+            Purpose::Check(_) => true,
+            Purpose::Fields => self.received.nodes[value].kind != Kind::Null,
+        };
         let has_content = self.received.end(value) > value + 1;
 
         let (is_read, field) = match self.mark(value) {

@@ -21,7 +21,7 @@ impl Traceable {
             || json::decode_with(text.as_bytes(), None, &mut |source| (self.deserialize)(source).map(drop));
         let (result, failures) = Failures::observe(|| catch_unwind(AssertUnwindSafe(decode)));
         match (result, failures.last_field_error()) {
-            (Ok(Ok(())), _) => Ok(()),
+            (Ok(Ok(_)), _) => Ok(()),
             (_, Some(FieldError::UnknownVariant(variants))) => Err(Rejection { variants }),
             _ => Err(Rejection { variants: &[] }),
         }

@@ -76,10 +76,7 @@ impl<'s> Comparison<'s> {
         let pairs = pair_by_name(old, new, |field| (&field.name, &field.aliases));
         for (old, new) in replacements(&pairs) {
             if [old.presence, new.presence].contains(&Presence::Optional) && self.can_be_renamed(old, new) {
-                self.add_changed_value(at, format!(
-                    "{} can be `{}` with a new name, whose value would be lost; keep the name, or remove `{}` in a later version",
-                    label(&new.name), old.name, old.name
-                ));
+                self.add_possible_renaming(at, &label(&new.name), &old.name);
             }
         }
 
@@ -104,6 +101,7 @@ impl<'s> Comparison<'s> {
                         absence_effect(field, new, old),
                         old_unknown,
                     );
+                    self.reject_ignored(self.new, field);
                     if !is_option(self.new, field) {
                         self.warn_of_retries();
                     }
@@ -115,6 +113,7 @@ impl<'s> Comparison<'s> {
                         new_unknown,
                         absence_effect(field, old, new),
                     );
+                    self.reject_ignored(self.old, field);
                     self.warn_of_retries();
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
@@ -130,6 +129,42 @@ impl<'s> Comparison<'s> {
         }
     }
 
+    /// Adds an optional field that can be a removed one with a new name.
+    fn add_possible_renaming(&mut self, at: &str, label: &str, old_name: &str) {
+        // In a buffer, a flattened map can take the value.
+        let is_rejected = !self.is_response && self.reader == Reader::Direct;
+        let harm = match (self.is_response, is_rejected) {
+            (true, _) => "whose value would be lost",
+            (false, true) => "whose value each version would reject from the other",
+            (false, false) => "whose value would be rejected or lost",
+        };
+
+        let description = format!(
+            "{label} can be `{old_name}` with a new name, {harm}; keep the name, or remove `{old_name}` in a later version"
+        );
+        let change = self.add_changed_value(at, description);
+        if is_rejected {
+            (change.old_clients, change.new_clients) = (SomeFail, SomeFail);
+        }
+    }
+
+    /// Corrects the last change if it is in a request: a server rejects the value of a field that serde would ignore.
+    ///
+    /// The severity stays if one order of the deployment fails no call.
+    fn reject_ignored(&mut self, sender: &ServiceSchema, field: &Field) {
+        let Some(change) = self.report.changes.last_mut().filter(|_| !self.is_response) else { return };
+        let can_be_absent = field.may_be_omitted || field.role.is_some() || is_option(sender, field);
+
+        for effect in [&mut change.old_clients, &mut change.new_clients] {
+            if *effect == Ignored {
+                *effect = if can_be_absent { SomeFail } else { AllFail };
+            }
+        }
+        if change.old_clients.min(change.new_clients) >= SomeFail && !self.is_hidden {
+            change.severity = Severity::Breaking;
+        }
+    }
+
     /// Compares a field that both versions have. The effects are those of its name and its presence.
     fn compare_kept_field(
         &mut self,
@@ -142,9 +177,11 @@ impl<'s> Comparison<'s> {
         let is_required = |field: &Field| field.presence == Presence::Required;
 
         if old.name != new.name {
-            let change =
-                self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
-            change.raise_for_lost_value();
+            self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
+            self.reject_ignored(self.new, new);
+            if let Some(change) = self.report.changes.last_mut() {
+                change.raise_for_lost_value();
+            }
             self.warn_of_retries();
         } else if [old, new].iter().filter(|field| field.role == Some(Role::SelectsVariant)).count() == 1 {
             self.add_other_variant(at, &format!("{label} selects a variant in only one version"));

@@ -8,7 +8,7 @@ use super::launcher::Launcher;
 #[cfg(feature = "tower")]
 use crate::server::layers::{self, LayerStack, Layers};
 use crate::{
-    base::Status,
+    base::{Reason, Sentence, Status},
     call::Response,
     descriptor::Idempotency,
     server::{
@@ -17,7 +17,7 @@ use crate::{
         routing::{
             handler::{HandlerFuture, ReceivedRequest},
             route::Route,
-            versions::check_version,
+            versions::{check_keyed_fields, check_version},
         },
     },
 };
@@ -59,7 +59,20 @@ impl CallQueue {
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
-        check_version(route, &mut request)?;
+        let mut checked = check_version(route, &mut request);
+        if route.idempotency == Idempotency::Keyed {
+            checked = checked.and_then(|()| check_keyed_fields(route, &request));
+            if let Some(refusal) =
+                checked.as_ref().err().filter(|status| Sentence::UnknownField.is_in(status))
+            {
+                return Ok(Box::pin(Arc::clone(self).replay_or_refuse(
+                    Arc::clone(route),
+                    request,
+                    refusal.clone(),
+                )));
+            }
+        }
+        checked?;
         keyed::check_request_id(&self.keyed, route, &request.context)?;
 
         // The methods of RpcNet have no index, and never wait.
@@ -72,6 +85,33 @@ impl CallQueue {
             }
         }
         self.start_admitted(route, request)
+    }
+
+    /// Refuses a keyed call with an unknown field, and leaves no claim. If another version has run its request, the call gets the
+    /// recorded response instead: after a rollback, no other worker could return it.
+    async fn replay_or_refuse(
+        self: Arc<Self>,
+        route: Arc<Route>,
+        mut request: ReceivedRequest,
+        refusal: Status,
+    ) -> Result<Response, Status> {
+        keyed::check_request_id(&self.keyed, &route, &request.context)?;
+        if !keyed::has_answer(&self.keyed, &route, &request.context, &request.payload).await? {
+            return Err(refusal);
+        }
+
+        let is_shared = self.keyed.cache.records.is_shared();
+        request.permits.refusal = Some(refusal.clone());
+        let response = self.start_admitted(&route, request);
+        drop(self);
+
+        match async { response?.await }.await {
+            // This server can compare only the bytes of the arguments. One that knows the field compares their values.
+            Err(status) if is_shared && status.reason() == Reason::RequestIdReused => {
+                Err(refusal.with_earlier_attempt())
+            }
+            result => result,
+        }
     }
 
     /// Starts a call that cannot start at once. It is not detached and has no record before that, so its client can withdraw it.

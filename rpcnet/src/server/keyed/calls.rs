@@ -12,6 +12,7 @@ use crate::{
     base::{HandoverStep, Status},
     call::Context,
     codec::original_message,
+    descriptor::MethodLayout,
     idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, Turn, store::RecordState},
     server::{
         admission::Admission,
@@ -84,11 +85,14 @@ impl KeyedCalls {
         key: RequestKey<'_>,
         request: &ReceivedRequest,
     ) -> KeyedCallAction {
-        let mut action = self.with_call(route, key, &request.context, &request.payload, |call| {
+        // Without an unknown field, the decoded arguments could equal those of another request. Only their bytes count then.
+        let method = if request.unknown_field_error().is_some() { None } else { route.method };
+
+        let mut action = self.with_call(route, method, key, &request.context, &request.payload, |call| {
             self.check_absence();
             self.cache.begin(Instant::now().into_std(), call)
         });
-        if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, route.method) {
+        if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, method) {
             claim.include_former_records(
                 key,
                 request.context.connection_identity(),
@@ -112,7 +116,7 @@ impl KeyedCalls {
             return false;
         }
 
-        let claim = self.with_call(route, key, context, message, |call| {
+        let claim = self.with_call(route, route.method, key, context, message, |call| {
             records.store_claim(Instant::now().into_std(), call)
         });
         !matches!(records.read_record(&claim).await, Ok(RecordState::Missing))
@@ -133,8 +137,9 @@ impl KeyedCalls {
             return is_in_memory;
         }
 
-        let claim =
-            self.with_call(route, name.key(), context, message, |call| records.store_claim(now, call));
+        let claim = self.with_call(route, route.method, name.key(), context, message, |call| {
+            records.store_claim(now, call)
+        });
         let time_left =
             context.deadline().map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
         let read = tokio::time::timeout(READ_TIMEOUT.min(time_left / 2), records.read_for_rejection(claim));
@@ -152,16 +157,17 @@ impl KeyedCalls {
         }
     }
 
-    /// Passes a call to `use_call` with the forms of its arguments that identify it.
+    /// Passes a call to `use_call` with the forms of its arguments that identify it. Without `method`, these are only their bytes.
     fn with_call<T>(
         &self,
         route: &Route,
+        method: Option<&MethodLayout>,
         key: RequestKey<'_>,
         context: &Context,
         message: &Bytes,
         use_call: impl FnOnce(&KeyedCall<'_>) -> T,
     ) -> T {
-        let canonical = route.method.and_then(|method| {
+        let canonical = method.and_then(|method| {
             // The portable form takes longer, and records in memory never meet another version of the types.
             let has_store = self.cache.records.has_store();
             let portable = if has_store { method.arguments.portable_message(message) } else { None };

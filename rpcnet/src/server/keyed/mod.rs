@@ -27,5 +27,5 @@ mod wait;
 pub(super) use self::{
     calls::KeyedCalls,
     start::{check_request_id, start},
-    wait::{WaitEnd, wait_for_permit},
+    wait::{WaitEnd, has_answer, wait_for_permit},
 };

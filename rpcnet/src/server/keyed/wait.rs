@@ -19,6 +19,21 @@ pub(crate) enum WaitEnd {
     Refused(Status),
 }
 
+/// Returns whether the request of a call has a record or a note.
+pub(crate) async fn has_answer(
+    calls: &KeyedCalls,
+    route: &Route,
+    context: &Context,
+    message: &Bytes,
+) -> Result<bool, Status> {
+    let name = calls.identify(route, context)?;
+    calls.check_absence();
+
+    let now = Instant::now().into_std();
+    Ok(calls.cache.handovers.has_answer_in_memory(now, name.key(), turn_of(context))
+        || calls.may_be_in_store(route, name.key(), context, message).await)
+}
+
 /// Waits until a keyed call may run, unless it has a record. Returns an error if it is rejected, and no record can change that.
 pub(crate) async fn wait_for_permit(
     calls: &KeyedCalls,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
-    base::{AppError, Executed, Reason, ResponseKind, Status},
+    base::{AppError, Executed, Reason, ResponseKind, Sentence, Status},
     call::{Context, Response},
     codec::{Codec, Codecs, named_to_json},
     server::admission::RunPermit,
@@ -24,6 +24,14 @@ pub(crate) struct ReceivedRequest {
     /// The codecs that the response can have. The dispatcher removes those that the client or a store cannot read.
     pub(crate) response_codecs: Codecs,
     pub(crate) permits: CallPermits,
+}
+
+impl ReceivedRequest {
+    /// Returns the error of a keyed call whose arguments have a value that the method would ignore.
+    #[inline]
+    pub(crate) fn unknown_field_error(&self) -> Option<&Status> {
+        self.permits.refusal.as_ref().filter(|refusal| Sentence::UnknownField.is_in(refusal))
+    }
 }
 
 /// Returns arguments in the named codec as JSON, for layers and untyped handlers. Adds its size to `memory`.

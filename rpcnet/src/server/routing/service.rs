@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::{
     handler::{Handler, HandlerFuture, ReceivedRequest},
     resumable::{mark_error_of_relay, start_position},
-    versions::undecodable_arguments,
+    versions::{undecodable_arguments, unknown_fields_in_handler},
 };
 use crate::{
     base::{Executed, Payload, Reason, ResponseKind, Status},
@@ -212,8 +212,9 @@ fn decode_arguments<A>(
     marshaller: Marshaller<A, MethodLayout>,
     request: &mut ReceivedRequest,
 ) -> Result<A, Status> {
+    let unknown = unknown_fields_in_handler(method, request);
     let decoded = DecodedBytes::start();
-    match (marshaller.decode)(method, &request.payload, request.items.take()) {
+    match (marshaller.decode)(method, &request.payload, request.items.take(), unknown) {
         Ok(arguments) => {
             request.permits.memory.grow_decoded(decoded.count().saturating_sub(request.payload.len()))?;
             Ok(arguments)

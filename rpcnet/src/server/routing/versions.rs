@@ -1,5 +1,7 @@
 //! Checks that the server can read the client's version of a call.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use bytes::Bytes;
 
 use super::{
@@ -7,10 +9,10 @@ use super::{
     route::Route,
 };
 use crate::{
-    base::{Executed, Reason, ResumeMark, Status},
+    base::{Executed, Reason, ResumeMark, Sentence, Status},
     call::Context,
-    codec::{Codec, CodecError},
-    descriptor::{MethodDescriptor, MethodLayout},
+    codec::{Codec, CodecError, UnknownFields},
+    descriptor::{Idempotency, MethodDescriptor, MethodLayout},
 };
 
 /// Selects the codec of the response. Returns an error if the server cannot read the client's version of the call.
@@ -67,6 +69,50 @@ fn check_other_version(route: &Route, request: &mut ReceivedRequest) -> Result<(
     require_names(Executed::No, &request.payload)
 }
 
+/// Returns whether the sender can have arguments or fields that this version of the method lacks.
+#[inline]
+fn may_have_unknown_fields(method: &MethodLayout, request: &ReceivedRequest) -> bool {
+    method.fingerprint != request.context.head().fingerprint
+        || method.arguments.has_hidden_parts()
+        || method.request_item.has_hidden_parts()
+}
+
+/// Returns how a handler decodes its arguments, and the items of the client's stream.
+///
+/// A keyed call has passed [`check_keyed_fields`]. The later runs of a durable request have no client that could try another worker.
+#[inline]
+pub(super) fn unknown_fields_in_handler(method: &MethodLayout, request: &ReceivedRequest) -> UnknownFields {
+    if method.descriptor.idempotency != Idempotency::Keyed && may_have_unknown_fields(method, request) {
+        UnknownFields::Reject
+    } else {
+        UnknownFields::Ignore
+    }
+}
+
+/// Returns an error if the method would ignore a value of a keyed call. Its handler decodes the arguments only after the request id is
+/// claimed, and after they were compared with a record without this value.
+#[inline]
+pub(crate) fn check_keyed_fields(route: &Route, request: &ReceivedRequest) -> Result<(), Status> {
+    let Some(method) = route.method else { return Ok(()) };
+    if Codec::of_message(&request.payload) == Codec::Bincode || !may_have_unknown_fields(method, request) {
+        return Ok(());
+    }
+
+    let arguments = &method.arguments;
+    match catch_unwind(AssertUnwindSafe(|| arguments.check_fields(&request.payload))) {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(error)) if error.is_unknown_field() => Err(undecodable_arguments(method, request, &error)),
+        // The handler reports arguments that cannot be decoded, unless the call gets a recorded response.
+        _ if !arguments.can_decode(&request.payload) => Ok(()),
+        Ok(Err(error)) => Err(undecodable_arguments(method, request, &error)),
+        Err(_) => Err(undecodable_arguments(
+            method,
+            request,
+            &CodecError::new("the check of their fields panicked"),
+        )),
+    }
+}
+
 /// Returns an error if the call continues a stream at a position that this method would ignore or misread.
 fn check_continuation(route: &Route, context: &Context) -> Result<(), Status> {
     let Some(mark) = ResumeMark::of(context.metadata()).filter(ResumeMark::is_continuation) else {
@@ -111,7 +157,17 @@ pub(crate) fn undecodable_arguments(
             format!("cannot decode the arguments now: {error}"),
         );
     }
-    if ![0, method.fingerprint].contains(&request.context.head().fingerprint) {
+
+    // Equal fingerprints do not cover the fields inside `tag`, `untagged` and `flatten`.
+    let fingerprint = request.context.head().fingerprint;
+    if fingerprint != 0 && error.is_unknown_field() {
+        return incompatible_method(
+            Some(method),
+            Executed::No,
+            &format!("{error}; {}", Sentence::UnknownField),
+        );
+    }
+    if ![0, method.fingerprint].contains(&fingerprint) {
         return incompatible_method(Some(method), Executed::No, &error.to_string());
     }
     let length = request.payload.len();
@@ -120,8 +176,12 @@ pub(crate) fn undecodable_arguments(
         return Status::new(Reason::UndecodableArguments, Executed::No, message);
     }
 
+    let advice = match error.is_unknown_field() {
+        true => format!("{}, so correct the name, or upgrade the server first", Sentence::UnknownField),
+        false => "send values of these types".to_owned(),
+    };
     let message = format!(
-        "cannot decode the arguments of {length} bytes as {}: {error}; send values of these types",
+        "cannot decode the arguments of {length} bytes as {}: {error}; {advice}",
         method.descriptor.argument_list()
     );
     Status::new(Reason::UndecodableArguments, Executed::No, message)

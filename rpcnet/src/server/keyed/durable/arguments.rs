@@ -20,6 +20,9 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// Returns the arguments of a call in JSON, or an error if a later run would get other values from it.
 pub(super) fn to_json(method: &MethodLayout, request: &ReceivedRequest) -> Result<String, Status> {
+    if let Some(refusal) = request.unknown_field_error() {
+        return Err(refusal.clone());
+    }
     let layout = &method.arguments;
 
     // This runs the `Deserialize` and the `Serialize` of the user.

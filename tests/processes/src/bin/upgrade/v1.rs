@@ -30,7 +30,7 @@ struct Receipt {
 #[rpc_trait]
 trait Orders {
     #[rpc(read, hedge)]
-    async fn quote(&self, region: String, order: Order) -> rpcnet::Result<Receipt>;
+    async fn quote(&self, region: Option<String>, order: Order) -> rpcnet::Result<Receipt>;
 
     async fn place(&self, request_id: Uuid, order: Order) -> rpcnet::Result<Receipt>;
 
@@ -43,7 +43,7 @@ trait Orders {
 struct Shop;
 
 impl Orders for Shop {
-    async fn quote(&self, _region: String, order: Order) -> rpcnet::Result<Receipt> {
+    async fn quote(&self, _region: Option<String>, order: Order) -> rpcnet::Result<Receipt> {
         Ok(receipt(&order))
     }
 
@@ -69,7 +69,7 @@ async fn make_calls(client: ResilientClient, number: u64) {
         [Shipping::Standard, Shipping::Express, Shipping::Pickup { store: number }][number as usize % 3];
     let order = Order { count: number % 7 + 1, price: number + 100, shipping };
     let (orders, expected) = (OrdersClient::new(client), receipt(&order));
-    node::record(orders.quote("eu".to_owned(), order.clone()).await, &expected);
+    node::record(orders.quote(None, order.clone()).await, &expected);
     node::record(orders.place(Uuid::new_v4(), order.clone()).await, &expected);
     let terms = format!("clause {number}; ").repeat(200);
     node::record(orders.terms(terms.clone()).await, &terms);

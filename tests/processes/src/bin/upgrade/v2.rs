@@ -1,6 +1,6 @@
 //! The new version of the service of `upgrade`.
 //!
-//! It has an optional field, a renamed field, a reordered enum, a new method, and one argument less. Its workers turn on
+//! It has an optional field, a renamed field, a reordered enum, and a new method. It lacks an argument that no client sets. Its workers turn on
 //! compression.
 
 mod node;

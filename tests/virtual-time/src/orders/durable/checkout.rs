@@ -242,10 +242,14 @@ pub async fn place_once(clients: &[ResilientClient], number: u32, patience: Dura
 
     let call = async {
         if number.is_multiple_of(5) {
-            CheckoutWithCouponClient::new(client).place(id, number, Some("spring".into())).await
-        } else {
-            CheckoutClient::new(client).place(id, number).await
+            let checkout = CheckoutWithCouponClient::new(client.clone());
+            match checkout.place(id, number, Some("spring".into())).await {
+                // No worker knows coupons yet, so the customer orders without one.
+                Err(error) if error.reason() == Some(rpcnet::Reason::IncompatibleMethod) => {}
+                result => return result,
+            }
         }
+        CheckoutClient::new(client).place(id, number).await
     };
     PlacedOrder { number, result: tokio::time::timeout(patience, call).await.ok() }
 }
