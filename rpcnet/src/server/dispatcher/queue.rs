@@ -61,7 +61,7 @@ impl CallQueue {
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
         let mut checked = check_version(route, &mut request);
         if route.idempotency == Idempotency::Keyed {
-            checked = checked.and_then(|()| check_keyed_fields(route, &request));
+            checked = checked.and_then(|()| check_keyed_fields(route.method, &request));
             if let Some(refusal) =
                 checked.as_ref().err().filter(|status| Sentence::UnknownField.is_in(status))
             {
@@ -106,8 +106,12 @@ impl CallQueue {
         drop(self);
 
         match async { response?.await }.await {
-            // This server can compare only the bytes of the arguments. One that knows the field compares their values.
-            Err(status) if is_shared && status.reason() == Reason::RequestIdReused => {
+            // This server can compare only the bytes of the arguments, and cannot run them again. One that knows the field can.
+            Err(status)
+                if is_shared
+                    && (status.reason() == Reason::RequestIdReused
+                        || Sentence::UnknownField.is_in(&status)) =>
+            {
                 Err(refusal.with_earlier_attempt())
             }
             result => result,

@@ -79,7 +79,7 @@ fn may_have_unknown_fields(method: &MethodLayout, request: &ReceivedRequest) -> 
 
 /// Returns how a handler decodes its arguments, and the items of the client's stream.
 ///
-/// A keyed call has passed [`check_keyed_fields`]. The later runs of a durable request have no client that could try another worker.
+/// A keyed call has passed [`check_keyed_fields`].
 #[inline]
 pub(super) fn unknown_fields_in_handler(method: &MethodLayout, request: &ReceivedRequest) -> UnknownFields {
     if method.descriptor.idempotency != Idempotency::Keyed && may_have_unknown_fields(method, request) {
@@ -92,8 +92,11 @@ pub(super) fn unknown_fields_in_handler(method: &MethodLayout, request: &Receive
 /// Returns an error if the method would ignore a value of a keyed call. Its handler decodes the arguments only after the request id is
 /// claimed, and after they were compared with a record without this value.
 #[inline]
-pub(crate) fn check_keyed_fields(route: &Route, request: &ReceivedRequest) -> Result<(), Status> {
-    let Some(method) = route.method else { return Ok(()) };
+pub(crate) fn check_keyed_fields(
+    method: Option<&MethodLayout>,
+    request: &ReceivedRequest,
+) -> Result<(), Status> {
+    let Some(method) = method else { return Ok(()) };
     if Codec::of_message(&request.payload) == Codec::Bincode || !may_have_unknown_fields(method, request) {
         return Ok(());
     }
@@ -176,13 +179,17 @@ pub(crate) fn undecodable_arguments(
         return Status::new(Reason::UndecodableArguments, Executed::No, message);
     }
 
-    let advice = match error.is_unknown_field() {
-        true => format!("{}, so correct the name, or upgrade the server first", Sentence::UnknownField),
-        false => "send values of these types".to_owned(),
+    let arguments = method.descriptor.argument_list();
+    let message = if error.is_unknown_field() {
+        // Without the length, because a cluster client remembers the workers that have returned the same message.
+        let cause = Sentence::UnknownField;
+        format!(
+            "cannot decode the arguments as {arguments}: {error}; {cause}, so correct the name, or upgrade the server first"
+        )
+    } else {
+        format!(
+            "cannot decode the arguments of {length} bytes as {arguments}: {error}; send values of these types"
+        )
     };
-    let message = format!(
-        "cannot decode the arguments of {length} bytes as {}: {error}; {advice}",
-        method.descriptor.argument_list()
-    );
     Status::new(Reason::UndecodableArguments, Executed::No, message)
 }

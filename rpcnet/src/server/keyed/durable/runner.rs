@@ -29,7 +29,7 @@ use crate::{
         routing::{
             handler::{CallPermits, ReceivedRequest},
             route::Route,
-            versions::undecodable_arguments,
+            versions::{check_keyed_fields, undecodable_arguments},
         },
     },
     wire::CallHead,
@@ -233,6 +233,9 @@ fn receive(
     // An argument that was renamed without an alias would otherwise silently get its default.
     let checked = method.check_renamed_arguments(&request.payload, UNKNOWN_VERSION);
     checked.map_err(|error| undecodable_arguments(method, &request, &error))?;
+
+    // A worker that lacks a field, as after a rollback, leaves the request to one that knows it.
+    check_keyed_fields(Some(method), &request)?;
     Ok(request)
 }
 
