@@ -77,9 +77,13 @@ impl Caller {
         Err(Status::new(Reason::PermissionDenied, Executed::No, message))
     }
 
+    pub(crate) fn may_monitor(&self) -> bool {
+        matches!(self.rights, Rights::MonitoringToken | Rights::Client { may_monitor: true, .. })
+    }
+
     /// Checks that the client may read the metrics, the page and the list of nodes.
     pub(crate) fn check_monitoring(&self) -> Result<(), Status> {
-        if matches!(self.rights, Rights::MonitoringToken | Rights::Client { may_monitor: true, .. }) {
+        if self.may_monitor() {
             return Ok(());
         }
 

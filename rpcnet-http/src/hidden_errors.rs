@@ -121,7 +121,8 @@ impl Period {
 /// Returns a hash of the words without digits, so that texts that differ in an id or an address have the same one.
 fn wording(text: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for word in text.split_whitespace().filter(|word| !word.bytes().any(|byte| byte.is_ascii_digit())) {
+    let words = text.split(|character: char| character.is_whitespace() || "\",{}".contains(character));
+    for word in words.filter(|word| !word.bytes().any(|byte| byte.is_ascii_digit())) {
         word.hash(&mut hasher);
     }
     hasher.finish()

@@ -33,7 +33,7 @@ impl Reader {
             // An application that mounts the paths can listen anywhere, so the port cannot know that it is in development.
             is_developer: caller.is_unverified && !caller.is_mounted && !process.is_deployed(),
             // The right of each local program does not count, because the clients of a local proxy have it too.
-            is_monitor: !caller.is_unverified && caller.check_monitoring().is_ok(),
+            is_monitor: !caller.is_unverified && caller.may_monitor(),
             identity: caller.identity.clone(),
         }
     }
@@ -104,14 +104,14 @@ impl Recipient {
             return Failure::from_method_error(response.kind, json, details).with_trace_id(id);
         }
 
-        let has_app_errors =
-            error_type.is_none_or(|(service, error)| typed::may_contain_app_error(service, error));
-        let found = if has_app_errors { typed::find_app_errors(&json) } else { Vec::new() };
-        let Some(first) = found.first() else {
+        let found = typed::find_app_errors(&json);
+        if found.is_empty()
+            || error_type.is_some_and(|(service, error)| typed::has_only_own_causes(service, error))
+        {
             return Failure::from_method_error(response.kind, json, details);
-        };
+        }
 
-        let (message, id) = self.internal_error(&typed::as_response(&json[first.clone()]));
+        let (message, id) = self.internal_error(&typed::as_response(&json[found[0].clone()]));
         let json = typed::replace_app_errors(&json, &found, &message);
         Failure::from_method_error(response.kind, json, details).with_trace_id(id)
     }
@@ -168,7 +168,10 @@ impl Recipient {
 /// Returns the text that replaces that of a status. It keeps the advice without which a client would run its request twice.
 fn summary(status: &Status) -> String {
     let text = match (status.reason(), status.code()) {
-        (Reason::StepIncomplete, _) => {
+        (Reason::StepIncomplete, Code::FailedPrecondition) => {
+            "the request has no result, and a retry alone does not repair it; do not send a new `Idempotency-Key`"
+        }
+        (Reason::StepIncomplete, _) | (Reason::OutcomeUnknown, Code::Unavailable) => {
             "the request has no result yet; retry with the same `Idempotency-Key`, never with a new one"
         }
         (Reason::OutcomeUnknown | Reason::DedupWindowExceeded, _) => {

@@ -8,31 +8,38 @@ use rpcnet::{
 };
 use serde::de::DeserializeOwned;
 
-/// Returns `false` if the schema shows that `error` has no `AppError`. A struct of the program with the same fields then stays.
-pub(super) fn may_contain_app_error(service: &ServiceSchema, error: &Type) -> bool {
+/// Returns whether the schema shows that `error` has a struct of the program with the fields of an `AppError`, and no `AppError`.
+///
+/// Any other error is searched, because a newer worker can return variants that the schema of this port lacks.
+pub(super) fn has_only_own_causes(service: &ServiceSchema, error: &Type) -> bool {
     let (mut pending, mut visited) = (vec![error], BTreeSet::new());
+    let mut has_own_causes = false;
 
     while let Some(next) = pending.pop() {
         match next {
             // The schema cannot look into a type with `tag`, `untagged` or `flatten`.
-            Type::Any => return true,
-            Type::Named(name) if name.contains("AppError") => return true,
+            Type::Any => return false,
             Type::Named(name) if visited.insert(name) => match service.types.get(name) {
                 Some(Definition::Newtype(content)) => pending.push(content),
+                // The schema numbers the types that share a name.
+                Some(Definition::Struct { .. }) if name.split('_').next() == Some("AppError") => {
+                    return false;
+                }
                 Some(Definition::Struct { fields, .. }) => {
-                    pending.extend(fields.iter().map(|field| &field.value))
+                    has_own_causes |= fields.iter().any(|field| field.name == "causes");
+                    pending.extend(fields.iter().map(|field| &field.value));
                 }
                 Some(Definition::Enum { variants, .. }) => {
                     pending.extend(variants.iter().filter_map(|variant| variant.content.as_ref()));
                 }
-                _ => return true,
+                _ => return false,
             },
             Type::Optional(content) | Type::List(content) | Type::Map(_, content) => pending.push(content),
             Type::Tuple(elements) => pending.extend(elements),
             _ => {}
         }
     }
-    false
+    has_own_causes
 }
 
 /// Returns the positions of the two members of each `AppError`, without its braces: `tag` and `flatten` put them into another object.

@@ -26,7 +26,7 @@ pub(super) async fn invoke(
     mut request: Request,
     caller_timeout: Option<Duration>,
 ) -> Result<Response, Status> {
-    let metadata = forwarded_metadata(&request.options, caller, client)?;
+    let metadata = forwarded_metadata(&request, caller, client)?;
     request.options = request.options.metadata(metadata).origin(caller.origin());
 
     // The timer needs the deadline of a stream.
@@ -50,18 +50,20 @@ pub(super) fn has_token(client: &ResilientClient) -> bool {
 /// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority,
 /// but cannot name the HTTP client.
 fn forwarded_metadata(
-    options: &CallOptions,
+    request: &Request,
     caller: &Caller,
     client: &ResilientClient,
 ) -> Result<Metadata, Status> {
-    let defaults = client.default_options();
+    let (options, defaults) = (&request.options, client.default_options());
     let [from_caller, from_client] =
         [options, &defaults].map(|options| options.get_metadata().into_iter().flat_map(Metadata::iter));
     from_caller
         .filter(|(name, _)| !(caller.has_token && *name == header::AUTHORIZATION))
         .chain(from_client.filter(|(name, _)| *name != HttpCaller::METADATA_NAME))
         .try_fold(Metadata::new(), |metadata, (name, value)| metadata.with(name, value))
-        .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))
+        .map_err(|error| {
+            invalid_request(format!("{}: cannot pass the headers to the method: {error}", request.name))
+        })
 }
 
 /// Sends a call to the cluster, and applies [`FORWARDED_TIMEOUT_MIN`] to it and to its stream.

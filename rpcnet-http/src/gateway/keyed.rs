@@ -120,8 +120,8 @@ pub(super) async fn forward(
 
 fn add_caller(request: &mut Request, caller: &Caller, route: KeyRoute) -> Result<(), Status> {
     let caller = HttpCaller { identity: caller.identity.clone(), route };
-    request.options = caller
-        .add_to(std::mem::take(&mut request.options))
-        .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))?;
+    request.options = caller.add_to(std::mem::take(&mut request.options)).map_err(|error| {
+        invalid_request(format!("{}: cannot pass the headers to the method: {error}", request.name))
+    })?;
     Ok(())
 }

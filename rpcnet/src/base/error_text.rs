@@ -44,7 +44,7 @@ static HIDES_ERROR_TEXTS: AtomicBool = AtomicBool::new(false);
 /// Keeps the texts of the errors of methods, streams and layers out of the log, the spans, the live page and the reports of this process.
 ///
 /// Call it at the start of each program if these texts can contain personal data. The log still names the method, the kind of the
-/// error and the worker where it began, and callers still get the error. `rpcnet requests` then also omits the arguments of
+/// error and the worker where it began, and RPC clients still get the error. `rpcnet requests` then also omits the arguments of
 /// durable requests, and the values of their steps.
 ///
 /// ```
