@@ -283,6 +283,25 @@ async fn an_order_does_not_lose_an_argument_that_was_renamed_beside_a_new_one() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_order_with_a_new_argument_waits_after_a_rollback() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.add_service(NewCheckoutServer::new).await;
+    NewCheckoutClient::new(shop.client.clone()).place(ID, 5, Some("ring twice".into())).await.unwrap_err();
+
+    shop.kill();
+    shop.set_warehouse_down(false);
+    shop.add_checkout(plain_order).await;
+    sleep(5 * MINUTE).await;
+    shop.assert_books(&[5], 0);
+
+    shop.kill();
+    shop.add_service(NewCheckoutServer::new).await;
+    sleep(30 * MINUTE).await;
+    shop.assert_books(&[5], 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_from_before_the_attribute_gets_its_result_although_its_arguments_are_too_large() {
     #[rpc_trait(name = "Files")]
     trait OldFiles {
