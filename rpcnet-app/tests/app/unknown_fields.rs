@@ -160,7 +160,7 @@ fn assert_refused(result: Result<u64, CallError>, name: &str) {
 }
 
 /// Calls a server that lacks `discount` and `dry_run`.
-async fn check_refusals(channel: impl CallInvoker + Clone, card: &Card) {
+async fn check_refusals(channel: impl CallInvoker, card: &Card) {
     let (till, request_id) = (new::TillClient::new(channel.clone()), Uuid::new_v4());
 
     for result in charge_each_way(&till, request_id, Some(200)).await {

@@ -24,13 +24,13 @@ const RETRYABLE_CALLS_MAX: usize = 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingResult {
     /// A read has failed.
-    OfRead,
+    FailedRead,
     /// A write did not run.
-    OfRejectedWrite,
+    RejectedWrite,
     /// A keyed call did not run, but an earlier one with its request id may have.
-    OfEarlierCall,
+    EarlierCall,
     /// A write may have run.
-    OfWrite,
+    UnansweredWrite,
 }
 
 /// The nested calls of one run that have no result.
@@ -47,7 +47,7 @@ pub(crate) struct MissingResults {
 impl MissingResults {
     pub(crate) fn most_serious(&self) -> Option<MissingResult> {
         if self.running_writes > 0 {
-            return Some(MissingResult::OfWrite);
+            return Some(MissingResult::UnansweredWrite);
         }
         self.retryable.values().copied().max().max(self.lasting)
     }
@@ -71,8 +71,8 @@ impl MissingResults {
 
         // Suppose that the handler continues without an optional lookup, and its charge is declined. Its error is then that refusal.
         if is_refused_write {
-            self.retryable.retain(|_, missing| *missing != MissingResult::OfRead);
-            self.lasting.take_if(|missing| *missing == MissingResult::OfRead);
+            self.retryable.retain(|_, missing| *missing != MissingResult::FailedRead);
+            self.lasting.take_if(|missing| *missing == MissingResult::FailedRead);
         }
     }
 }
@@ -149,12 +149,12 @@ impl AwaitedResult {
         self.end = match result {
             Ok(Response { kind: ResponseKind::Ok, .. }) => CallEnd::Result(ResponseKind::Ok),
             Ok(error) if attempts.has_result || !attempts.was_rejected => CallEnd::Result(error.kind),
-            Ok(_) if attempts.may_have_run => CallEnd::Failed(MissingResult::OfWrite),
-            Ok(_) => CallEnd::Failed(MissingResult::OfRejectedWrite),
+            Ok(_) if attempts.may_have_run => CallEnd::Failed(MissingResult::UnansweredWrite),
+            Ok(_) => CallEnd::Failed(MissingResult::RejectedWrite),
             Err(status) => CallEnd::Failed(match (status.executed_in_call(), status.executed()) {
-                (Executed::No, Executed::No) => MissingResult::OfRejectedWrite,
-                (Executed::No, _) => MissingResult::OfEarlierCall,
-                _ => MissingResult::OfWrite,
+                (Executed::No, Executed::No) => MissingResult::RejectedWrite,
+                (Executed::No, _) => MissingResult::EarlierCall,
+                _ => MissingResult::UnansweredWrite,
             }),
         };
     }
@@ -165,7 +165,7 @@ impl AwaitedResult {
         let Some(handler) = Context::current_if_keyed() else { return };
         let is_write = method != Idempotency::Read;
 
-        let missing = if is_write { MissingResult::OfWrite } else { MissingResult::OfRead };
+        let missing = if is_write { MissingResult::UnansweredWrite } else { MissingResult::FailedRead };
         update(&handler, |results| results.add(None, missing));
     }
 }
@@ -179,11 +179,11 @@ impl Drop for AwaitedResult {
 
             match (self.end, self.is_write) {
                 (CallEnd::Result(kind), is_write) => {
-                    results.handle_result(call, is_write && kind != ResponseKind::Ok)
+                    results.handle_result(call, is_write && kind != ResponseKind::Ok);
                 }
                 (CallEnd::Failed(missing), true) => results.add(call, missing),
-                (CallEnd::Failed(_), false) => results.add(call, MissingResult::OfRead),
-                (CallEnd::Dropped, true) => results.add(call, MissingResult::OfWrite),
+                (CallEnd::Failed(_), false) => results.add(call, MissingResult::FailedRead),
+                (CallEnd::Dropped, true) => results.add(call, MissingResult::UnansweredWrite),
                 // `try_join!` drops the other reads after a refusal, which stays the result.
                 (CallEnd::Dropped, false) => {}
             }
@@ -212,7 +212,7 @@ impl ItemSource<Bytes> for AwaitedItems {
 
         let end = match item {
             Some(Ok(_)) => return Poll::Ready(item),
-            Some(Err(_)) => CallEnd::Failed(MissingResult::OfWrite),
+            Some(Err(_)) => CallEnd::Failed(MissingResult::UnansweredWrite),
             None => CallEnd::Result(ResponseKind::Ok),
         };
         if let Some(mut call) = self.call.take() {

@@ -154,7 +154,7 @@ impl RequestWithSteps {
 
     /// Returns whether the response of the handler ends the request, or the error that its caller gets instead.
     fn is_final(&self, context: &Context, response: &Response) -> Result<bool, Status> {
-        let may_have_written = context.missing_result() == Some(MissingResult::OfWrite);
+        let may_have_written = context.missing_result() == Some(MissingResult::UnansweredWrite);
         let is_transient = {
             let extras = context.response_extras();
             may_have_written || extras.is_not_executed || extras.nested_failures.lacks_response

@@ -26,9 +26,9 @@ pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response)
     let missing = context.missing_result();
 
     let cause = match missing {
-        Some(MissingResult::OfWrite) => "a nested call that may have run has no response",
+        Some(MissingResult::UnansweredWrite) => "a nested call that may have run has no response",
         _ if is_not_executed => return Ok(RunEnd::NotExecuted),
-        Some(MissingResult::OfEarlierCall) => "a nested call may have run in an earlier attempt",
+        Some(MissingResult::EarlierCall) => "a nested call may have run in an earlier attempt",
         _ if is_decided(route, error, missing) => return Ok(RunEnd::Decided),
         _ if passes_on_refusal(context, missing) => return Ok(RunEnd::Undecided),
 

@@ -68,7 +68,7 @@ fn assert_rejects_note<T: Serialize + DeserializeOwned + 'static>(known: &Value,
         match read::<T>(&sent) {
             Ok(()) => assert!(note.is_null(), "{sent}"),
             Err(error) => {
-                assert!(!note.is_null() && error.contains("unknown field `note`"), "{sent}: {error}")
+                assert!(!note.is_null() && error.contains("unknown field `note`"), "{sent}: {error}");
             }
         }
     }
