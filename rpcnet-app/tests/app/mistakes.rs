@@ -153,7 +153,7 @@ async fn a_worker_with_the_certificate_of_a_client_does_not_start() {
 }
 
 #[tokio::test]
-async fn handwritten_json_with_a_former_name_runs_with_a_warning() {
+async fn handwritten_json_with_a_former_name_is_refused() {
     #[rpcnet::rpc_trait]
     trait Backups {
         async fn purge(&self, days: Option<u32>, _quiet: Option<bool>) -> rpcnet::Result<Option<u32>> {
@@ -162,14 +162,11 @@ async fn handwritten_json_with_a_former_name_runs_with_a_warning() {
     }
     impl Backups for () {}
 
-    let warnings = Warnings::capture();
     let worker = RunningApp::start(app(&[]).bind().await.unwrap().service(BackupsServer::new(()))).await;
     let channel = rpcnet::Channel::builder(&worker.rpc).connect().await.unwrap();
     let purge = |prefix: &[u8]| channel.call("Backups/purge", [prefix, br#"{"older_than":30}"#].concat());
 
-    purge(rpcnet::workspace::plain_json::PREFIX).await.unwrap_err();
-    assert!(!warnings.text().contains("is ignored"));
-
-    purge(rpcnet::Codec::JSON_PREFIX).await.unwrap();
-    assert_contains(warnings.text(), &["older_than", "days", "is ignored"]);
+    for prefix in [rpcnet::workspace::plain_json::PREFIX, rpcnet::Codec::JSON_PREFIX] {
+        assert_contains(purge(prefix).await.unwrap_err().to_string(), &["older_than", "days"]);
+    }
 }

@@ -111,6 +111,13 @@ enum Path {
     Http,
 }
 
+impl Path {
+    /// A mounted HTTP port replaces the cause of an error with a trace id.
+    fn shown_cause(self, cause: &str) -> &str {
+        if matches!(self, Self::Http) { "trace id" } else { cause }
+    }
+}
+
 const PATHS: [Path; 5] = [Path::Cluster, Path::ClusterWithStore, Path::Channel, Path::InProcess, Path::Http];
 
 /// The error of an order, on any path.
@@ -240,7 +247,7 @@ async fn the_timeout_of_a_nested_charge_is_an_unknown_outcome_for_each_caller() 
 
             let first = shop.call(method).await.unwrap_err();
             assert_unknown(&first, (path, method));
-            assert!(first.text.contains("deadline"), "{first:?}");
+            assert!(first.text.contains(path.shown_cause("deadline")), "{first:?}");
 
             sleep(5 * SECOND).await;
             assert_unknown(&shop.call(method).await.unwrap_err(), (path, method));
@@ -274,7 +281,8 @@ async fn the_retry_of_a_rerun_method_runs_after_no_worker() {
             let shop = TestShop::start(path).await;
 
             let first = shop.call(method).await.unwrap_err();
-            assert!(first.executed == Executed::Yes && first.text.contains("worker"), "{path:?}: {first:?}");
+            assert_eq!(first.executed, Executed::Yes, "{path:?}");
+            assert!(first.text.contains(path.shown_cause("worker")), "{path:?}: {first:?}");
             assert_eq!(shop.counts(), (1, 0), "{path:?}, {method}: the client does not retry it");
 
             let _bank = shop.start_bank().await;

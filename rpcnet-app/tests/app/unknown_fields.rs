@@ -215,12 +215,9 @@ async fn an_old_worker_refuses_a_new_value_over_http() {
         ("charge_once", r#"{"order":{"cents":500,"discount":200}}"#, "`discount`"),
         ("charge_tagged", r#"{"payment":{"type":"Card","cents":500,"discount":200}}"#, "`discount`"),
     ] {
-        for prefix in ["rpc", "api"] {
-            let key = if method == "charge_once" { "Idempotency-Key: a\r\n" } else { "" };
-            let response =
-                http_with(&worker.http, &format!("POST /{prefix}/Till/{method}\n{body}"), key).await;
-            assert_contains(response, &["400 Bad Request", name]);
-        }
+        let key = if method == "charge_once" { "Idempotency-Key: a\r\n" } else { "" };
+        let response = http_with(&worker.http, &format!("POST /api/Till/{method}\n{body}"), key).await;
+        assert_contains(response, &["400 Bad Request", name]);
     }
     assert_eq!(card.charge_count(), 0);
 }
@@ -257,8 +254,8 @@ async fn a_gateway_and_the_port_of_an_old_worker_find_the_new_worker() {
     let (gateway_port, old_port) = (gateway.local_addr().to_string(), &workers[0].http);
 
     let order = r#""order":{"cents":500,"discount":200}"#;
-    for (number, prefix) in ["rpc", "api"].repeat(6).into_iter().enumerate() {
-        let request = |method, customer: &str| format!("POST /{prefix}/Till/{method}\n{{{customer}{order}}}");
+    for number in 0..12 {
+        let request = |method, customer: &str| format!("POST /api/Till/{method}\n{{{customer}{order}}}");
         let mut responses = vec![http_with(&gateway_port, &request("charge", ""), "").await];
 
         for port in [&gateway_port, old_port] {

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::Status;
+use rpcnet::{Status, workspace::Sentence};
 use uuid::Uuid;
 
 use crate::{balance::hash_key, base::Instance, endpoint::Endpoint};
@@ -42,8 +42,8 @@ impl UnknownFields {
     /// A further error replaces the oldest one.
     const ERRORS_MAX: usize = 16;
 
-    pub(super) fn insert(&mut self, now: Instant, error: &Status, worker: &Endpoint) {
-        let error = hash_key(error.message().as_bytes());
+    pub(super) fn insert(&mut self, now: Instant, method: &str, error: &Status, worker: &Endpoint) {
+        let error = hash_refusal(method, error);
         self.errors.retain(|known| now < known.expires_at);
 
         if self.errors.iter().all(|known| known.error != error) {
@@ -57,9 +57,14 @@ impl UnknownFields {
     }
 
     /// Returns the ids of the processes that have returned this error.
-    pub(super) fn refusing_processes(&self, error: &Status) -> BTreeSet<Uuid> {
-        let error = hash_key(error.message().as_bytes());
+    pub(super) fn refusing_processes(&self, method: &str, error: &Status) -> BTreeSet<Uuid> {
+        let error = hash_refusal(method, error);
         let known = self.errors.iter().find(|known| known.error == error);
         known.map(|known| known.processes.clone()).unwrap_or_default()
     }
+}
+
+/// Leaves out the address of the worker, so that the workers of one version have the same hash.
+fn hash_refusal(method: &str, error: &Status) -> u64 {
+    hash_key(Sentence::own_rejection(error, method).unwrap_or(error.message()).as_bytes())
 }

@@ -67,7 +67,7 @@ pub(super) fn record_failure(
                 .handle_ended(now, verdict.is_overload && !verdict.lacks_records && is_early);
         }
         if verdict.cost == Cost::UnknownField {
-            record.unknown_fields.insert(now, status, &attempt.endpoint);
+            record.unknown_fields.insert(now, &call.request.name, status, &attempt.endpoint);
         }
         if verdict.is_overload {
             record.pressure.handle_rejected(now, attempt.endpoint.instance(), call.request.flow());

@@ -279,8 +279,10 @@ impl Route<'_> {
         mut available: AvailableWorkers<'w>,
     ) -> Result<AvailableWorkers<'w>, Unavailable> {
         let Some(search) = &self.log.field_search else { return Ok(available) };
-        let processes =
-            self.call.with_record(now, |record| record.unknown_fields.refusing_processes(&search.error));
+        let method = &self.call.request.name;
+        let processes = self
+            .call
+            .with_record(now, |record| record.unknown_fields.refusing_processes(method, &search.error));
         let is_pinned = |instance| self.schedule.pinned_to() == Some(instance);
 
         let mut refusing = search.refusing.clone();
