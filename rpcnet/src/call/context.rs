@@ -32,8 +32,8 @@ use crate::{
 /// The context of a call: the identity of the client, the deadline, the request id, the metadata and the trace.
 ///
 /// A method with a parameter `ctx: Context` receives it. Other code that runs in the handler gets it from
-/// [`Context::current`]. Calls that the handler makes inherit its [deadline](crate::CallOptions::inherit_deadline), its priority
-/// and its trace.
+/// [`Context::current`]. Calls that the handler makes inherit its priority and its trace. If the method can be cancelled, they also
+/// inherit its [deadline](crate::CallOptions::inherit_deadline).
 ///
 /// Cloning is cheap. All clones refer to the same call.
 ///
@@ -42,6 +42,7 @@ use crate::{
 ///
 /// #[rpc_trait]
 /// trait Orders {
+///     #[rpc(read)]
 ///     async fn latest(&self, ctx: Context) -> rpcnet::Result<String>;
 /// }
 ///
@@ -81,14 +82,19 @@ struct Inner {
     retry: Option<Box<RetryHistory>>,
     peer: Arc<PeerInfo>,
     cancelled: AtomicBool,
+    /// Whether cancelling the original context also cancels this fork.
+    follows_original: bool,
     /// Whether a [`Cancellation`] comes too late.
     has_ended: AtomicBool,
+    /// See [`Context::runs_to_end`]. Only used in the original context.
+    runs_to_end: AtomicBool,
     /// The context with which the call has arrived, if this one is a fork.
     original: Option<Arc<Inner>>,
     /// Only used in the original context.
     response_extras: Mutex<ResponseExtras>,
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<dyn KeyedExecution>>,
+    /// Only used in the original context, so that one wait covers it and its fork.
     cancel_notify: Notify,
     nested_time: NestedTime,
 }
@@ -108,7 +114,9 @@ impl Inner {
             retry,
             peer: Arc::clone(peer),
             cancelled: AtomicBool::new(false),
+            follows_original: original.is_some(),
             has_ended: AtomicBool::new(false),
+            runs_to_end: AtomicBool::new(false),
             original,
             response_extras: Mutex::default(),
             running_request: OnceLock::new(),
@@ -119,17 +127,23 @@ impl Inner {
 
     fn cancel(&self) {
         if !self.cancelled.swap(true, Ordering::AcqRel) {
-            self.cancel_notify.notify_waiters();
+            self.original.as_deref().unwrap_or(self).cancel_notify.notify_waiters();
         }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.cancelled.load(Ordering::Acquire)
+            || self.follows_original && self.original.as_deref().is_some_and(Self::is_cancelled)
     }
 }
 
-/// Cancels a call from outside of its task, which cannot do that while the handler blocks its thread.
+/// Cancels a call when it is dropped, unless the call has ended. The task of the call cannot do that while the handler blocks its thread.
 #[derive(Debug)]
 pub(crate) struct Cancellation(std::sync::Weak<Inner>);
 
-impl Cancellation {
-    pub(crate) fn cancel(self) {
+impl Drop for Cancellation {
+    #[inline]
+    fn drop(&mut self) {
         if let Some(call) = self.0.upgrade().filter(|call| !call.has_ended.load(Ordering::Acquire)) {
             call.cancel();
         }
@@ -159,7 +173,7 @@ impl Context {
         }
     }
 
-    /// Returns a copy with another deadline, which is cancelled independently.
+    /// Returns a copy with another deadline. It is cancelled with its call, and can also be cancelled alone.
     pub(crate) fn fork(&self, deadline: Option<Instant>) -> Self {
         let Inner { head, retry, peer, .. } = &*self.inner;
         Self {
@@ -174,7 +188,9 @@ impl Context {
     /// Returns a copy for the handler of a durable method. Like a run without a caller, it has no metadata and is never cancelled.
     pub(crate) fn fork_without_metadata(&self) -> Self {
         let mut fork = self.fork(None);
-        Arc::get_mut(&mut fork.inner).expect("a new fork has no clones").head.metadata = None;
+        let inner = Arc::get_mut(&mut fork.inner).expect("a new fork has no clones");
+        inner.head.metadata = None;
+        inner.follows_original = false;
         fork
     }
 
@@ -183,6 +199,18 @@ impl Context {
         self.ignores_deadline = true;
     }
 
+    /// Returns whether the call has started a handler that continues without its client, and is not keyed.
+    #[inline]
+    pub(crate) fn runs_to_end(&self) -> bool {
+        self.original().runs_to_end.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn set_runs_to_end(&self, runs_to_end: bool) {
+        self.original().runs_to_end.store(runs_to_end, Ordering::Release);
+    }
+
+    #[inline]
     fn original(&self) -> &Arc<Inner> {
         self.inner.original.as_ref().unwrap_or(&self.inner)
     }
@@ -276,8 +304,8 @@ impl Context {
 
     /// Returns the time at which the client stops waiting.
     ///
-    /// It is `None` for a call with streams and no timeout, and for a method that continues after the client has given up (keyed
-    /// or `no_cancel`).
+    /// It is `None` for a call with streams and no timeout, and in a keyed or `no_cancel` method. A method without `read` or
+    /// `idempotent` continues after it.
     pub fn deadline(&self) -> Option<Instant> {
         self.inner.deadline.filter(|_| !self.ignores_deadline)
     }
@@ -339,7 +367,7 @@ impl Context {
     #[inline]
     pub(crate) fn inherited_wait(timeout: Option<Duration>) -> Option<Duration> {
         let wait = |parent: &Self| {
-            let waited = Some(parent.waited()).filter(|waited| !waited.is_zero())?;
+            let waited = Some(parent.waited()).filter(|waited| !waited.is_zero() && !parent.runs_to_end())?;
             (parent.time_remaining()? <= timeout?).then_some(waited)
         };
         CURRENT.try_with(wait).ok()?
@@ -496,22 +524,21 @@ impl Context {
 
     /// Returns whether the client has given up: it cancelled the call, its connection broke, or the deadline has passed.
     ///
-    /// An asynchronous handler is dropped in this case and need not check. This is for code that continues: `blocking`,
-    /// `no_cancel` and keyed methods, and tasks that the handler spawned.
+    /// The server then drops the handler of a method with `read`, `idempotent` or streams, which need not check. This is for code that
+    /// continues: all other methods, those with `blocking` or `no_cancel`, and tasks that the handler spawned.
     ///
     /// A keyed call is not cancelled while a retry with the same request id waits for its result, so this can become false
     /// again. Retries that wait at another server with a shared [store](crate::store) do not count. If a keyed handler stops early
     /// and has changed nothing, return a [`not_executed`](Self::not_executed) error: otherwise later retries get the error.
     pub fn is_cancelled(&self) -> bool {
-        self.inner.cancelled.load(Ordering::Acquire)
-            && !self.running_request().is_some_and(KeyedExecution::has_attached_calls)
+        self.inner.is_cancelled() && !self.running_request().is_some_and(KeyedExecution::has_attached_calls)
     }
 
     /// Waits until the client has [given up](Self::is_cancelled). If the call completes first, this never returns.
     pub async fn cancelled(&self) {
         loop {
             // Both futures receive notifications from here on, so that a change after the check is not missed.
-            let cancelled = self.inner.cancel_notify.notified();
+            let cancelled = self.original().cancel_notify.notified();
             let attached_call_ended = self.running_request().map(KeyedExecution::attached_call_ended);
             if self.is_cancelled() {
                 return;
@@ -584,11 +611,13 @@ impl Context {
         self.inner.cancel();
     }
 
+    #[inline]
     pub(crate) fn cancellation(&self) -> Cancellation {
         Cancellation(Arc::downgrade(&self.inner))
     }
 
     /// Makes a later [`Cancellation`] ineffective.
+    #[inline]
     pub(crate) fn mark_ended(&self) {
         self.inner.has_ended.store(true, Ordering::Release);
     }

@@ -35,9 +35,7 @@ pub(super) fn select_deadline(
     has_streams: bool,
 ) -> (Option<Instant>, DeadlineOrigin) {
     let timeout = options.get_timeout();
-    // A stream can outlive its handler, whose deadline is often only a default.
-    let inherits = options.get_inherit_deadline().unwrap_or(!has_streams || timeout.is_none());
-    let parent = if inherits { Context::current() } else { None };
+    let parent = Context::current().filter(|parent| inherits_deadline(now, options, has_streams, parent));
     let inherited = parent.as_ref().and_then(Context::deadline);
 
     // The deadline of a stream can be hours away, so it does not replace the default.
@@ -56,6 +54,28 @@ pub(super) fn select_deadline(
         }
         _ => (own, origin),
     }
+}
+
+/// Returns whether a call inherits the deadline of the handler that makes it.
+pub(super) fn inherits_deadline(
+    now: Instant,
+    options: &CallOptions,
+    has_streams: bool,
+    parent: &Context,
+) -> bool {
+    if let Some(inherits) = options.get_inherit_deadline() {
+        return inherits;
+    }
+
+    let has_timeout = options.get_timeout().is_some();
+    if !parent.runs_to_end() {
+        // A stream can outlive its handler, whose deadline is often only a default.
+        return !has_streams || !has_timeout;
+    }
+
+    // The deadline of a write must not cut its calls short. If the write has a long timeout, it still extends their default.
+    let default = saturating_add(now, CallOptions::TIMEOUT_DEFAULT);
+    !has_streams && !has_timeout && parent.deadline().is_some_and(|deadline| deadline > default)
 }
 
 impl DeadlineOrigin {

@@ -137,7 +137,8 @@ impl CallOptions {
     }
 
     /// Sets whether a call that a handler makes ends at the latest at the deadline of the handler's own call. By default it
-    /// does, unless it has streams and a timeout.
+    /// does, unless it has streams and a timeout, or the handler is a write that runs to its end. The deadline of such a handler
+    /// only extends the default timeout of its calls. Keyed and `no_cancel` handlers have no deadline.
     ///
     /// Turn it off for a stream that the handler passes to a background task.
     #[must_use]
@@ -305,7 +306,10 @@ impl CallOptions {
 
     /// Returns the deadline that a unary call inherits.
     fn inherited_deadline(&self) -> Option<Instant> {
-        Context::current().filter(|_| self.get_inherit_deadline() != Some(false))?.deadline()
+        let now = tokio::time::Instant::now().into_std();
+        Context::current()
+            .filter(|parent| super::deadline::inherits_deadline(now, self, false, parent))?
+            .deadline()
     }
 
     /// Adds to the status of a unary call that exceeded the default timeout or an inherited deadline how to change it. Returns

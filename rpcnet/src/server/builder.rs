@@ -104,7 +104,8 @@ impl ServerBuilder {
     /// [`Channel::call`](crate::Channel::call).
     ///
     /// A call that may have run is retried only if the client marks it as
-    /// [idempotent](crate::CallOptions::idempotent).
+    /// [idempotent](crate::CallOptions::idempotent). The server drops the handler when its client gives up, so use a typed method for a
+    /// write that must not stop half-way.
     pub fn register<F, Fut>(self, name: &str, handler: F) -> Self
     where
         F: Fn(Bytes) -> Fut + Send + Sync + 'static,
@@ -321,8 +322,8 @@ impl ServerBuilder {
     /// Lets `methods` run at most `count` calls at once, all together. Further calls wait in the queue, or go to another worker.
     /// `methods` are names or patterns as in [`allow`](Self::allow), and `name` appears in errors.
     ///
-    /// A call holds its slot until its handler and its response stream have ended. A keyed, `no_cancel` or `blocking` handler keeps it
-    /// after its client has given up. Mark a method like this if it starts work that cannot be cancelled, such as `spawn_blocking`.
+    /// A call holds its slot until its handler and its response stream have ended. A handler that runs to its end keeps it after its
+    /// client has given up. Mark a read with `no_cancel` if it starts work that cannot be cancelled, such as `spawn_blocking`.
     ///
     /// For a method without slots, the server finds the limit itself. [`bind`](Self::bind) fails if `count` is 0, a pattern matches
     /// no method, or a method is in two groups.

@@ -8,7 +8,7 @@ use std::{sync::OnceLock, time::Duration};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::metrics::{OTHER_METHOD, Outcome, is_own_method};
 use crate::{
@@ -209,6 +209,30 @@ impl MethodErrors {
                 warn!(target: TARGET, method, ?error, suppressed, surge, "a slow call was cancelled{note}");
             }
             _ => warn!(target: TARGET, method, ?error, suppressed, surge, "a call timed out{note}"),
+        }
+    }
+
+    /// Logs a write that has succeeded `late` after its client gave up. The metrics have counted its call as timed out or cancelled.
+    #[cold]
+    pub(crate) fn handle_late_success(&self, late: Duration) {
+        if let Some(Due { suppressed, surge, note }) = error_due("late success", &self.method, "") {
+            info!(target: TARGET, method = &*self.method, late = %format_args!("{late:.1?}"), suppressed, surge, "a write succeeded after its client had given up{note}");
+        }
+    }
+
+    /// Logs a write that the server drops, because it has run for `limit` without a client.
+    #[cold]
+    pub(crate) fn handle_endless_write(&self, limit: Duration) {
+        if let Some(Due { suppressed, surge, note }) = error_due("endless write", &self.method, "") {
+            error!(
+                target: TARGET,
+                method = &*self.method,
+                ?limit,
+                suppressed,
+                surge,
+                "a write was aborted because it had run too long without its client, and changes that it made remain; find out what the \
+                 handler waits for, or raise the limit with `#[rpc(timeout)]`, or remove it with `#[rpc(no_cancel)]`{note}"
+            );
         }
     }
 

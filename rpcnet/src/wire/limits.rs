@@ -37,7 +37,7 @@ pub struct Limits {
     pub message_bytes_max: u32,
     /// The maximum number of concurrent calls that a server accepts from a client on one connection. At most 2²³.
     ///
-    /// A cancelled call counts until its handler has stopped. Handlers that are `blocking`, `no_cancel` or keyed run to
+    /// A cancelled call counts until its handler has stopped. Writes, and handlers with `blocking`, can run to
     /// their end after a cancellation. At the limit, further calls wait in the client until their deadline, and the server
     /// rejects calls while cancelled ones still run. A closed connection with running
     /// handlers also still counts towards the server's [`connections_max`](crate::ServerBuilder::connections_max).

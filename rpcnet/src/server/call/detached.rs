@@ -1,21 +1,26 @@
-//! The calls that run to their end even if their client gives up: keyed ones, and those with `no_cancel`.
+//! The calls that run to their end even if their client gives up: writes without a mark, those with `no_cancel`, and keyed ones.
 //!
-//! They outlive their connection. A drain waits for them, and they are aborted when the server is dropped.
+//! Such a handler runs in the task of its call. If that task or a layer drops it, it is *detached*: it moves to a new task, and outlives
+//! its connection. A drain waits for it, and it is aborted when the server is dropped.
 
 use std::{
-    future::poll_fn,
+    future::{pending, poll_fn},
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context as TaskContext, Poll, ready},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 use tracing::Instrument;
 
-use super::execution::poll_or_catch_panic;
+use super::execution::{Execution, poll_or_catch_panic};
 use crate::{
-    base::{Executed, Reason, Status, shard, task, watch},
+    base::{Executed, Reason, ResponseKind, Status, shard, task, watch},
     call::{Context, Response},
     server::{
         admission::Admission,
@@ -26,21 +31,57 @@ use crate::{
     },
 };
 
+/// The time for which a write without a mark can run after its client has given up, unless its method has a longer timeout. It is 30
+/// default timeouts. A higher limit would keep a method whose handlers hang unavailable for longer.
+const ABANDONED_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+
 /// The detached calls of a server.
 #[derive(Debug)]
 pub(crate) struct DetachedCalls {
     /// Each running call holds a receiver, and its task ends when the sender is dropped.
     running: [Mutex<Option<watch::Sender<()>>>; shard::COUNT],
+    is_stopped: AtomicBool,
     admission: Arc<Admission>,
     server_has_layers: bool,
 }
 
 impl DetachedCalls {
     pub(crate) fn new(admission: Arc<Admission>, server_has_layers: bool) -> Self {
-        Self { running: Default::default(), admission, server_has_layers }
+        Self { running: Default::default(), is_stopped: AtomicBool::new(false), admission, server_has_layers }
     }
 
-    /// Starts a call that continues if the client gives up. It has no deadline, because the calls of its handler would inherit that.
+    /// Starts a handler that is not keyed. It is detached only if its future is dropped.
+    #[inline]
+    pub(crate) fn run_to_end(
+        self: &Arc<Self>,
+        route: &Arc<Route>,
+        mut request: ReceivedRequest,
+    ) -> HandlerFuture {
+        request.context.set_runs_to_end(true);
+        if route.no_cancel {
+            request.context.ignore_deadline();
+        }
+
+        Box::pin(Write { execution: Some(Execution::new(route, request)), calls: Arc::clone(self) })
+    }
+
+    /// Continues a future from [`run_to_end`](Self::run_to_end), or the layers around it, in a new task.
+    #[cold]
+    pub(crate) fn detach(&self, route: &Arc<Route>, context: Context, future: HandlerFuture) {
+        context.cancel();
+
+        // A client in the same process owns its server, and can be dropped together with its call.
+        let server = (!context.is_in_process()).then(|| self.subscribe());
+        let future = Box::pin(AbandonedWrite {
+            route: Arc::clone(route),
+            context,
+            since: Instant::now(),
+            future: Some(future),
+        });
+        drop(self.call(route, future, server).spawn());
+    }
+
+    /// Starts a keyed call. It has no deadline, because the calls of its handler would inherit that.
     #[inline]
     pub(crate) fn start<F>(
         &self,
@@ -51,7 +92,8 @@ impl DetachedCalls {
     where
         F: Future<Output = Result<Response, Status>> + Send + 'static,
     {
-        let is_lazy = self.detaches_lazily(&request.context);
+        // Layers do not continue with a keyed call, so its handler would lose their task-local values when the client gives up.
+        let is_lazy = request.context.has_connection() && !self.server_has_layers;
         if is_lazy {
             request.context.ignore_deadline();
         } else {
@@ -59,22 +101,26 @@ impl DetachedCalls {
         }
 
         let context = request.context.clone();
-        let call = self.register(route, Box::pin(run(request)));
-        Box::pin(if is_lazy { call.run_in_place(context) } else { call.run_in_task(context) })
+        let call = self.call(route, Box::pin(run(request)), Some(self.subscribe()));
+        let place = if is_lazy { Place::Here(call) } else { Place::Task(call.spawn()) };
+        Box::pin(DetachedResponse { context, place })
     }
 
-    /// Returns whether a call that continues without its client gets no second task until the client gives up.
-    ///
-    /// A layer can have task-local values, which the handler would lose at that moment. It can also end the call while the handler
-    /// blocks its thread.
-    #[inline]
-    pub(crate) fn detaches_lazily(&self, context: &Context) -> bool {
-        context.head().request_id.is_some() && context.has_connection() && !self.server_has_layers
-    }
-
-    fn register(&self, route: &Arc<Route>, future: HandlerFuture) -> DetachedCall {
-        let server = shard::of_thread(&self.running).lock().get_or_insert_default().subscribe();
+    fn call(
+        &self,
+        route: &Arc<Route>,
+        future: HandlerFuture,
+        server: Option<watch::Receiver<()>>,
+    ) -> DetachedCall {
         DetachedCall { future, route: Arc::clone(route), admission: Arc::clone(&self.admission), server }
+    }
+
+    fn subscribe(&self) -> watch::Receiver<()> {
+        let mut running = shard::of_thread(&self.running).lock();
+        if self.is_stopped.load(Relaxed) {
+            return watch::Sender::new(()).subscribe();
+        }
+        running.get_or_insert_default().subscribe()
     }
 
     /// Waits until the calls that have started so far have ended. Dropping the future aborts them.
@@ -83,26 +129,86 @@ impl DetachedCalls {
             calls.closed().await;
         }
     }
+
+    /// Aborts the running calls, and those that are detached later. Dropping this value would not do, because they can own it.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
+        drop(self.running.each_ref().map(|calls| calls.lock().take()));
+    }
+}
+
+/// A handler that is detached if it is dropped while it runs.
+struct Write {
+    /// `None` after it was detached.
+    execution: Option<Execution>,
+    calls: Arc<DetachedCalls>,
+}
+
+impl Future for Write {
+    type Output = Result<Response, Status>;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
+        self.execution.as_mut().map_or(Poll::Pending, |execution| Pin::new(execution).poll(cx))
+    }
+}
+
+impl Drop for Write {
+    #[inline]
+    fn drop(&mut self) {
+        let continues =
+            |execution: &mut Execution| execution.is_running() && execution.request.context.runs_to_end();
+
+        if let Some(execution) = self.execution.take_if(continues) {
+            let (route, context) = (Arc::clone(&execution.route), execution.request.context.clone());
+            self.calls.detach(&route, context, Box::pin(execution));
+        }
+    }
+}
+
+/// A [`Write`] without a client, or the layers around it. Dropping it aborts the handler.
+struct AbandonedWrite {
+    route: Arc<Route>,
+    context: Context,
+    since: Instant,
+    /// `None` after its end.
+    future: Option<HandlerFuture>,
+}
+
+impl Future for AbandonedWrite {
+    type Output = Result<Response, Status>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
+        let result = ready!(self.future.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(cx)));
+        self.future = None;
+
+        // No connection takes them, and tasks of the handler can keep its context.
+        let _attachments = std::mem::take(&mut self.context.response_extras().attachments);
+        if result.as_ref().is_ok_and(|response| response.kind == ResponseKind::Ok) {
+            self.route.errors.handle_late_success(self.since.elapsed());
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl Drop for AbandonedWrite {
+    fn drop(&mut self) {
+        // Otherwise dropping the layers would detach the handler again.
+        if self.future.is_some() {
+            self.context.set_runs_to_end(false);
+        }
+    }
 }
 
 struct DetachedCall {
     future: HandlerFuture,
     route: Arc<Route>,
     admission: Arc<Admission>,
-    /// Declared last, so that a drain also waits for the destructors of the call.
-    server: watch::Receiver<()>,
+    /// `None` if no server can abort the call. Declared last, so that a drain also waits for the destructors of the call.
+    server: Option<watch::Receiver<()>>,
 }
 
 impl DetachedCall {
-    /// Runs the call in the task that awaits its response. It moves to a new task if the response is dropped.
-    fn run_in_place(self, context: Context) -> DetachedResponse {
-        DetachedResponse { context, place: Place::Here(self) }
-    }
-
-    fn run_in_task(self, context: Context) -> DetachedResponse {
-        DetachedResponse { context, place: Place::Task(self.spawn()) }
-    }
-
     fn spawn(self) -> oneshot::Receiver<Result<Response, Status>> {
         let (sender, receiver) = oneshot::channel();
 
@@ -116,17 +222,21 @@ impl DetachedCall {
     async fn run(mut self, mut sender: oneshot::Sender<Result<Response, Status>>) {
         let Self { future, route, admission, server } = &mut self;
         let mut call = poll_fn(|cx| poll_or_catch_panic(&route.name, || future.as_mut().poll(cx)));
-        let count_if_abandoned = async {
+        let stopped = async { server.as_mut()?.changed().await.err() };
+        let abandoned_too_long = async {
             sender.closed().await;
             let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
-            std::future::pending::<()>().await;
+
+            let Some(limit) = abandoned_time_max(route) else { return pending().await };
+            tokio::time::sleep(limit).await;
+            route.errors.handle_endless_write(limit);
         };
 
         let result = tokio::select! {
             biased;
-            _ = server.changed() => return,
+            Some(_) = stopped => return,
             result = &mut call => result,
-            () = count_if_abandoned => return,
+            () = abandoned_too_long => return,
         };
 
         // The permits of the call are free before its client can send the next one.
@@ -135,13 +245,21 @@ impl DetachedCall {
     }
 }
 
-/// The response of a detached call. Dropping it tells the handler that the client gave up.
+/// Returns the time for which a handler can run without a client. A keyed one has no limit, because a retry can still get its result.
+/// Neither has one with `no_cancel`, which is the mark for a job of any length.
+fn abandoned_time_max(route: &Route) -> Option<Duration> {
+    let timeout = route.method?.descriptor.timeout.unwrap_or_default();
+    route.is_unmarked_write.then_some(timeout.max(ABANDONED_TIME_MAX))
+}
+
+/// The response of a keyed call. Dropping it tells the handler that the client gave up.
 struct DetachedResponse {
     context: Context,
     place: Place,
 }
 
 enum Place {
+    /// The call runs in the task that awaits its response. It moves to a new task if the response is dropped.
     Here(DetachedCall),
     Task(oneshot::Receiver<Result<Response, Status>>),
     Ended,
@@ -161,7 +279,6 @@ impl Future for DetachedResponse {
             Place::Ended => unreachable!("the response is not polled after its end"),
         };
 
-        self.context.mark_ended();
         self.place = Place::Ended;
         Poll::Ready(result)
     }

@@ -29,7 +29,7 @@ use crate::{
 ///
 /// If the handler panics, only this call fails.
 pub(crate) struct Execution {
-    route: Arc<Route>,
+    pub(super) route: Arc<Route>,
     /// Declared before `request`, so that the permits are released after the destructors of the handler have run.
     stage: Stage,
     pub(crate) request: ReceivedRequest,
@@ -46,6 +46,12 @@ impl Execution {
     #[inline]
     pub(crate) fn new(route: &Arc<Route>, request: ReceivedRequest) -> Self {
         Self { route: Arc::clone(route), stage: Stage::Admitted, request }
+    }
+
+    /// Returns whether the handler has started, and has not returned.
+    #[inline]
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Running(_))
     }
 
     /// Decodes the arguments at the first poll, and polls the method. Both run code of the user, which can panic.

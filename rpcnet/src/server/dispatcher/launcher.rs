@@ -49,8 +49,8 @@ impl Launcher {
             };
         }
 
-        if route.no_cancel {
-            return Ok(self.detached.start(route, request, |request| Execution::new(route, request)));
+        if route.is_unmarked_write || route.no_cancel {
+            return Ok(self.detached.run_to_end(route, request));
         }
         Ok(Box::pin(Execution::new(route, request)))
     }

@@ -127,14 +127,14 @@ impl RequestDispatcher {
         let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached), Arc::clone(&durable));
         let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), launcher);
         #[cfg(feature = "tower")]
-        let queue = queue.with_once_layers(settings.once_layers);
+        let queue = queue.with_once_layers(settings.once_layers, &detached);
         let queue = Arc::new(queue);
 
         Arc::new(Self {
             router,
             gateways,
             #[cfg(feature = "tower")]
-            layers: settings.layers.build(&keyed, {
+            layers: settings.layers.build(&keyed, &detached, {
                 let queue = Arc::clone(&queue);
                 move |route, request| queue.enter(route, request)
             }),
@@ -155,7 +155,8 @@ impl RequestDispatcher {
     /// Finds the method of a call, and checks the access rules. Returns the future that runs the call, or the status that ends it:
     /// a rejection, or the reply to a query or a report.
     ///
-    /// Only the future runs code of the user, so it needs its own task. Dropping it cancels the call.
+    /// Only the future runs code of the user, so it needs its own task. Dropping it cancels the call, and detaches a write
+    /// that has started.
     pub(super) fn dispatch(
         self: &Arc<Self>,
         request: ReceivedRequest,
@@ -196,10 +197,9 @@ impl RequestDispatcher {
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
-        // Records need the whole response. A handler that outlives its call would leave attachments in its context.
-        let can_be_cancelled =
-            route.method.is_some_and(|method| !route.no_cancel && !method.descriptor.blocking);
-        request.response_codecs.attachments &= can_be_cancelled && route.idempotency != Idempotency::Keyed;
+        // Records need the whole response.
+        let is_async = route.method.is_some_and(|method| !method.descriptor.blocking);
+        request.response_codecs.attachments &= is_async && route.idempotency != Idempotency::Keyed;
 
         #[cfg(feature = "tower")]
         if let Some(stack) = &self.layers {
@@ -316,6 +316,12 @@ impl RequestDispatcher {
                 never = census => never,
             }
         }
+    }
+}
+
+impl Drop for RequestDispatcher {
+    fn drop(&mut self) {
+        self.detached.stop();
     }
 }
 

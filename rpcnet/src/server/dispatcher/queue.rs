@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use super::launcher::Launcher;
 #[cfg(feature = "tower")]
-use crate::server::layers::{self, LayerStack, Layers};
+use crate::server::{
+    call::detached::DetachedCalls,
+    layers::{self, LayerStack, Layers},
+};
 use crate::{
     base::{Reason, Sentence, Status},
     call::Response,
@@ -45,9 +48,10 @@ impl CallQueue {
     }
 
     #[cfg(feature = "tower")]
-    pub(super) fn with_once_layers(self, layers: Layers) -> Self {
+    pub(super) fn with_once_layers(self, layers: Layers, detached: &Arc<DetachedCalls>) -> Self {
         let launcher = self.launcher.clone();
-        let once_layers = layers.build(&self.keyed, move |route, request| launcher.start(route, request));
+        let once_layers =
+            layers.build(&self.keyed, detached, move |route, request| launcher.start(route, request));
         Self { once_layers, ..self }
     }
 

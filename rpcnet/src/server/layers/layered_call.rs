@@ -14,7 +14,10 @@ use super::{server_request::ServerRequest, stack::LayerStack};
 use crate::{
     base::{Reason, Status},
     call::{Context, ExecutionTracker, Response, ResponseFuture},
-    server::{call::execution::log_panic, routing::route::Route},
+    server::{
+        call::{detached::DetachedCalls, execution::log_panic},
+        routing::route::Route,
+    },
 };
 
 /// The future of a call that passes through the layers of its server.
@@ -24,6 +27,7 @@ pub(super) struct LayeredCall {
     route: Arc<Route>,
     context: Context,
     tracker: ExecutionTracker,
+    detached: Arc<DetachedCalls>,
     /// The future of the response, or `None` after the response has arrived.
     response: Option<ResponseFuture>,
 }
@@ -33,6 +37,7 @@ impl LayeredCall {
         let route = Arc::clone(&request.route);
         let context = request.context().clone();
         let tracker = request.tracker.clone();
+        let detached = Arc::clone(&stack.detached);
 
         // The future of each `async fn` that took the request would keep room for it until the end of the call.
         let response = async move {
@@ -44,7 +49,7 @@ impl LayeredCall {
             poll_fn(|cx| service.poll_ready(cx)).await.map_err(to_status)?;
             service.call(request).await.map_err(to_status)
         };
-        Self { route, context, tracker, response: Some(Box::pin(response)) }
+        Self { route, context, tracker, detached, response: Some(Box::pin(response)) }
     }
 }
 
@@ -52,7 +57,7 @@ impl Future for LayeredCall {
     type Output = Result<Response, Status>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
-        let Self { route, context, tracker, response } = &mut *self;
+        let Self { route, context, tracker, response, .. } = &mut *self;
         let Some(running) = response else { unreachable!("a completed future is not polled again") };
         let poll = match catch_unwind(AssertUnwindSafe(|| context.enter(|| running.as_mut().poll(cx)))) {
             Ok(poll) => poll,
@@ -72,8 +77,14 @@ impl Future for LayeredCall {
 impl Drop for LayeredCall {
     /// Cancels the context if the caller did not wait for the response.
     fn drop(&mut self) {
-        if self.response.is_some() {
-            self.context.cancel();
+        let Some(mut response) = self.response.take() else { return };
+        self.context.cancel();
+
+        // The layers continue with a write, because they can hold its task-local values, its permit or its transaction.
+        if self.context.runs_to_end() {
+            let context = self.context.clone();
+            let layers = poll_fn(move |cx| context.enter(|| response.as_mut().poll(cx)));
+            self.detached.detach(&self.route, self.context.clone(), Box::pin(layers));
         }
     }
 }

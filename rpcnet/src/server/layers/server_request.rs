@@ -100,7 +100,7 @@ impl ServerRequest {
 
     /// Returns the context of the call: the caller, the deadline, the metadata and the trace.
     ///
-    /// It is cancelled if the layers are dropped before they return a response. Code that a layer calls can also get it from
+    /// It is cancelled if the client gives up before the layers return a response. Code that a layer calls can also get it from
     /// [`Context::current`].
     pub fn context(&self) -> &Context {
         &self.request.context

@@ -14,6 +14,7 @@ use crate::{
     base::Status,
     call::{BoxError, Response},
     server::{
+        call::detached::DetachedCalls,
         keyed::{KeyedCalls, handover::reply_to_query},
         routing::{
             handler::{HandlerFuture, ReceivedRequest},
@@ -60,6 +61,7 @@ impl Layers {
     pub(crate) fn build(
         self,
         keyed: &Arc<KeyedCalls>,
+        detached: &Arc<DetachedCalls>,
         next: impl Fn(&Arc<Route>, ReceivedRequest) -> Result<HandlerFuture, Status> + Send + Sync + 'static,
     ) -> Option<Arc<LayerStack>> {
         if self.wrappers.is_empty() {
@@ -73,6 +75,7 @@ impl Layers {
                 .into_iter()
                 .rfold(RouterService::default(), |inner, layer| layer.into_inner()(inner)),
             keyed: Arc::clone(keyed),
+            detached: Arc::clone(detached),
             identities: Arc::new(LayerIdentities::new(Arc::clone(&keyed.cache))),
             can_read_responses: self.can_read_responses,
             after_call: Arc::new(next),
@@ -91,6 +94,7 @@ impl fmt::Debug for Layers {
 pub(crate) struct LayerStack {
     pub(super) service: RouterService,
     pub(super) keyed: Arc<KeyedCalls>,
+    pub(super) detached: Arc<DetachedCalls>,
     pub(super) identities: Arc<LayerIdentities>,
     can_read_responses: bool,
     after_call: Next,

@@ -157,22 +157,27 @@ impl ConnectionHandle {
         is_idle
     }
 
-    /// Closes the connection if it has no calls and no data to deliver.
+    /// Closes the connection if it has no calls and no data to deliver. Its future still waits for the handlers of cancelled calls,
+    /// because a write that blocks its thread is not detached yet.
     pub(crate) fn close_if_idle(&self) {
         let state = self.shared.lock();
         let is_delivering = state.connection.may_be_delivering(Instant::now().into_std());
         let is_idle = state.connection.is_closed() || state.connection.is_idle() && !is_delivering;
         drop(state);
         if is_idle {
-            self.close();
+            self.disconnect();
         }
     }
 
     /// Closes the connection at once and cancels its calls.
     pub(crate) fn close(&self) {
+        self.disconnect();
+        self.permits.close();
+    }
+
+    fn disconnect(&self) {
         self.shared.update(|state| state.connection.fail(CloseReason::ShutDown));
         self.shared.wake_driver();
-        self.permits.close();
     }
 }
 
@@ -315,14 +320,13 @@ impl ServerConnectionHandler {
 
         let shared = Arc::clone(&self.shared);
         let cutoff = self.dispatcher.drain_cutoff(&served.context);
-        let cancellation =
-            self.dispatcher.detached.detaches_lazily(&served.context).then(|| served.context.cancellation());
-        self.spawn(id, cancellation, async move {
+        self.spawn(id, served.context.cancellation(), async move {
             wait_until_call_can_start(&shared).await;
 
             // The borrow, the block and the box keep the task small.
             let stream = {
                 let mut result = (&mut call).await;
+                served.context.mark_ended();
                 served.finish_and_watch(&mut result);
                 respond(&shared, id, &served.context, result)
                     .map(|stream| Box::pin(send_stream(stream, cutoff)))
@@ -346,7 +350,7 @@ impl ServerConnectionHandler {
     fn spawn(
         &mut self,
         id: StreamId,
-        cancellation: Option<Cancellation>,
+        cancellation: Cancellation,
         call: impl Future<Output = ()> + Send + 'static,
     ) {
         if self.tasks.len() <= id.slot() {
@@ -378,14 +382,13 @@ impl ServerConnectionHandler {
 #[derive(Debug)]
 struct CallTask {
     handle: AbortHandle,
-    /// `Some` if the task runs a handler that continues after the abort.
-    cancellation: Option<Cancellation>,
+    cancellation: Cancellation,
 }
 
 impl CallTask {
     fn abort(self) {
         self.handle.abort();
-        self.cancellation.into_iter().for_each(Cancellation::cancel);
+        drop(self.cancellation);
     }
 }
 

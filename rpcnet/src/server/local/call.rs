@@ -99,7 +99,9 @@ async fn run_in_task(
     mut lifetime: Lifetime,
 ) -> Result<Response, Status> {
     let cutoff = dispatcher.drain_cutoff(&request.context);
+    let context = request.context.clone();
     let call = dispatcher.dispatch(request)?;
+    let _cancellation = context.cancellation();
     // A caller that no longer polls this call must not keep the services alive.
     drop(dispatcher);
 
@@ -107,7 +109,9 @@ async fn run_in_task(
     let running = lifetime.is_stopped.clone();
     let call = async move {
         let _running = running;
-        call.await
+        let result = call.await;
+        context.mark_ended();
+        result
     };
 
     // Dropping the set cancels the call.

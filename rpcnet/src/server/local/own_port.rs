@@ -12,7 +12,7 @@ use crate::{
 
 /// Keeps the services of a server alive for its [`OwnCalls`]. Dropping it aborts them.
 ///
-/// The drain of the server does not notify these calls, and waits only for those that run detached, as keyed ones do.
+/// The drain of the server does not notify these calls, and waits only for keyed ones, and for writes whose caller has given up.
 #[derive(Debug)]
 pub struct OwnPort {
     calls: OwnCalls,

@@ -16,7 +16,7 @@ use crate::{
     base::{MethodId, Status, error_kinds::ErrorKinds},
     call::MethodName,
     descriptor::{Idempotency, MethodLayout},
-    telemetry::errors::MethodErrors,
+    telemetry::errors::{MethodErrors, is_protocol_method},
     transport::Identity,
 };
 
@@ -31,6 +31,8 @@ pub(crate) struct Route {
     pub(crate) id: MethodId,
     pub(crate) idempotency: Idempotency,
     pub(crate) no_cancel: bool,
+    /// Whether the method is a write without a mark: unary, and neither `read`, `idempotent`, keyed nor `no_cancel`.
+    pub(crate) is_unmarked_write: bool,
     /// Whether a keyed method may run again if the outcome of its first run is unknown.
     pub(crate) rerun_on_unknown: bool,
     pub(super) streaming: bool,
@@ -61,6 +63,10 @@ impl Route {
         let route = Self {
             idempotency: method.idempotency,
             no_cancel: method.no_cancel,
+            is_unmarked_write: method.idempotency == Idempotency::AtMostOnce
+                && !method.kind.is_streaming()
+                && !method.no_cancel
+                && !is_protocol_method(method.path),
             rerun_on_unknown: method.rerun_on_unknown,
             streaming: method.kind.is_streaming(),
             method: Some(layout),
@@ -77,6 +83,7 @@ impl Route {
             id,
             idempotency: Idempotency::AtMostOnce,
             no_cancel: false,
+            is_unmarked_write: false,
             rerun_on_unknown: false,
             streaming: false,
             method: None,

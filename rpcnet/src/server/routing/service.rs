@@ -169,6 +169,7 @@ where
         let (service, run) = (Arc::clone(&self.service), Arc::clone(&self.run));
         // The thread continues if the call is cancelled, so it has to hold the permits.
         let permits = std::mem::take(&mut request.permits);
+        let waiting = context.clone();
         let work = move |blocking_permit: SemaphorePermit<'static>| {
             let (mut permits, _blocking_permit) = (permits, blocking_permit);
             // The client may have given up while the call was waiting for a thread.
@@ -181,7 +182,12 @@ where
             Some((result, permits.server.take(), context))
         };
         Ok(Box::pin(async move {
-            let permit = BLOCKING_CALLS.acquire().await.expect("the semaphore is never closed");
+            // A write is not dropped with its call, but expires like any other until it has a thread.
+            let permit = tokio::select! {
+                biased;
+                permit = BLOCKING_CALLS.acquire() => permit.expect("the semaphore is never closed"),
+                () = waiting.cancelled() => return Err(cancelled_without_thread()),
+            };
             let span = tracing::Span::current();
             match tokio::task::spawn_blocking(move || span.in_scope(|| work(permit))).await {
                 Ok(Some((result, permit, context))) => {
@@ -189,11 +195,7 @@ where
                     permit.into_iter().for_each(|permit| permit.pass_place_to(&mut response, &context));
                     Ok(response)
                 }
-                Ok(None) => Err(Status::new(
-                    Reason::DeadlineExceeded,
-                    Executed::No,
-                    "call rejected: it was cancelled while it was waiting for a thread",
-                )),
+                Ok(None) => Err(cancelled_without_thread()),
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => std::panic::resume_unwind(panic),
                     Err(_) => Err(Status::new(
@@ -205,6 +207,11 @@ where
             }
         }))
     }
+}
+
+fn cancelled_without_thread() -> Status {
+    let message = "call rejected: it was cancelled while it was waiting for a thread";
+    Status::new(Reason::DeadlineExceeded, Executed::No, message)
 }
 
 fn decode_arguments<A>(
