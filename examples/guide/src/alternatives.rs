@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 #[rpc_trait]
 trait Greeter {
+    #[rpc(read)]
     async fn greet(&self, name: String, titles: Vec<String>) -> rpcnet::Result<String>;
 }
 
@@ -44,6 +45,7 @@ enum Value {
 
 #[rpc_trait]
 trait ValueFormatter {
+    #[rpc(read)]
     async fn format_value(&self, value: Value) -> rpcnet::Result<String>;
 }
 
@@ -55,6 +57,7 @@ impl ValueFormatter for ExampleService {
 
 #[rpc_trait]
 trait FullNames {
+    #[rpc(read)]
     async fn full_name(&self, name: (String, String)) -> rpcnet::Result<String>;
 }
 
@@ -70,7 +73,7 @@ trait Tasks {
     async fn run(&self, task: String) -> rpcnet::Result<()>;
 
     /// Computes for a long time without waiting.
-    #[rpc(blocking)]
+    #[rpc(read, blocking)]
     fn count_chars(&self, text: String) -> rpcnet::Result<usize>;
 }
 
@@ -96,6 +99,7 @@ trait NameParts {
     async fn count(&self, parts: Streaming<NamePart>) -> rpcnet::Result<u32>;
 
     /// Returns only a stream. A value before the items can be its first item.
+    #[rpc(read)]
     async fn list(&self) -> rpcnet::Result<Streaming<NamePart>>;
 }
 
@@ -137,9 +141,11 @@ enum ReadError {
 
 #[rpc_trait]
 trait Disk {
+    #[rpc(read)]
     async fn read(&self, path: String) -> Result<Bytes, ReadError>;
 
     /// Needs no error type: `?` converts any error to an `AppError`.
+    #[rpc(read)]
     async fn size(&self, path: String) -> rpcnet::Result<u64>;
 }
 

@@ -31,7 +31,7 @@ trait Inventory {
     async fn reserve(&self, request_id: Uuid, count: u32) -> rpcnet::Result<u32>;
 
     /// Fails if it takes longer than 250 ms.
-    #[rpc(timeout = "250ms")]
+    #[rpc(read, timeout = "250ms")]
     async fn audit(&self) -> rpcnet::Result<u32>;
 
     /// Has another name on the wire.
@@ -39,11 +39,11 @@ trait Inventory {
     async fn sort(&self) -> rpcnet::Result<()>;
 
     /// Computes for a long time, and therefore runs on a thread for blocking work.
-    #[rpc(blocking)]
+    #[rpc(read, blocking)]
     fn checksum(&self, data: Bytes) -> rpcnet::Result<u64>;
 
-    /// Runs to its end even if the client cancels the call.
-    #[rpc(no_cancel)]
+    /// Can be retried, and still runs to its end if the client cancels the call.
+    #[rpc(idempotent, no_cancel)]
     async fn compact(&self, ctx: Context) -> rpcnet::Result<()>;
 }
 // ANCHOR_END: trait
@@ -153,6 +153,7 @@ mod v1 {
 
     #[rpc_trait]
     pub(crate) trait Directory {
+        #[rpc(read)]
         async fn find(&self, name: String) -> rpcnet::Result<u32>;
     }
 }
@@ -163,7 +164,7 @@ mod v2 {
     #[rpc_trait]
     pub(crate) trait Directory {
         /// Its name was `find`.
-        #[rpc(alias = "find")]
+        #[rpc(read, alias = "find")]
         async fn look_up(&self, name: String) -> rpcnet::Result<u32>;
     }
 }

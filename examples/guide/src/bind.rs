@@ -4,6 +4,7 @@ use rpcnet::{BindError, prelude::*};
 
 #[rpc_trait]
 trait Greeter {
+    #[rpc(read)]
     async fn greet(&self, name: String) -> rpcnet::Result<String>;
 }
 
@@ -30,6 +31,7 @@ mod french {
 
     #[rpc_trait(name = "greeter.fr")]
     pub(crate) trait Greeter {
+        #[rpc(read)]
         async fn greet(&self, name: String) -> rpcnet::Result<String>;
     }
 }

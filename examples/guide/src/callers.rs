@@ -11,7 +11,7 @@ use rpcnet_app::{
 // ANCHOR: worker
 #[rpc_trait]
 trait Greeter {
-    #[rpc(idempotent)]
+    #[rpc(read)]
     async fn hello(&self, name: String) -> rpcnet::Result<String>;
 }
 

@@ -19,6 +19,7 @@ mod v1 {
     #[rpc_trait]
     pub(crate) trait Orders {
         /// Returns the total price in cents.
+        #[rpc(read)]
         async fn quote(&self, order: Order) -> Result<u64, String>;
     }
     // ANCHOR_END: old
@@ -40,6 +41,7 @@ mod v2 {
     #[rpc_trait]
     pub(crate) trait Orders {
         /// Returns the total price in cents.
+        #[rpc(read)]
         async fn quote(&self, order: Order) -> Result<u64, String>;
     }
 }

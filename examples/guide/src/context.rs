@@ -9,8 +9,10 @@ use tokio::sync::Notify;
 #[rpc_trait]
 trait Invoices {
     /// The server creates `ctx`. The client's method does not have this parameter.
+    #[rpc(read)]
     async fn list(&self, ctx: Context) -> rpcnet::Result<String>;
 
+    #[rpc(read)]
     async fn trace(&self) -> rpcnet::Result<Option<String>>;
 }
 
@@ -51,8 +53,10 @@ async fn a_client_sends_metadata_and_a_trace() -> rpcnet::Result<()> {
 
 #[rpc_trait]
 trait Reports {
+    #[rpc(read)]
     async fn time_remaining(&self, ctx: Context) -> rpcnet::Result<Option<Duration>>;
 
+    #[rpc(read)]
     async fn render(&self, ctx: Context) -> rpcnet::Result<()>;
 }
 
@@ -68,7 +72,7 @@ impl Reports for ReportService {
     // ANCHOR: spawned
     async fn render(&self, ctx: Context) -> rpcnet::Result<()> {
         let stopped = Arc::clone(&self.stopped);
-        // The server drops this handler when the call is cancelled, but not the task that it spawns.
+        // The server drops this `read` when its call is cancelled, but not the task that it spawns.
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = render_pages() => {}

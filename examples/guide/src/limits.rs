@@ -6,6 +6,7 @@ use crate::overview::{quiet_settings, run_and_connect};
 
 #[rpc_trait]
 trait Echo {
+    #[rpc(read)]
     async fn echo(&self, text: String) -> rpcnet::Result<String>;
 }
 

@@ -14,18 +14,22 @@ trait Clock {
 #[rpc_trait]
 trait Timetable: Clock {
     /// The usual form.
+    #[rpc(read)]
     async fn next_departure(&self, line: String) -> rpcnet::Result<u32>;
 
     /// The same without `async`. The implementation can still be an `async fn`.
+    #[rpc(read)]
     fn last_departure(&self, line: String) -> impl Future<Output = rpcnet::Result<u32>>;
 
     /// A default body. It runs in the server, and an implementation can replace it.
+    #[rpc(read)]
     async fn minutes_to_wait(&self, line: String) -> rpcnet::Result<u32> {
         Ok(self.next_departure(line).await? - self.current_minute())
     }
 
     /// Exists only in some builds of the client and the server.
     #[cfg(debug_assertions)]
+    #[rpc(read)]
     async fn server_minute(&self) -> rpcnet::Result<u32>;
 }
 // ANCHOR_END: forms
@@ -127,6 +131,7 @@ mod platform {
 
 #[platform::rpc::rpc_trait(crate = crate::methods::platform::rpc, name = "greeter.v2")]
 trait Greeter {
+    #[rpc(read)]
     async fn greet(&self, name: String) -> platform::rpc::Result<String>;
 }
 

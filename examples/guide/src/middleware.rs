@@ -181,6 +181,7 @@ where
 
 #[rpc_trait]
 trait Tenants {
+    #[rpc(read)]
     async fn tenant(&self, ctx: Context) -> rpcnet::Result<Option<String>>;
 }
 

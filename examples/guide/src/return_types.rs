@@ -15,9 +15,11 @@ type ShopResult<T> = Result<T, ShopError>;
 #[rpc_trait]
 trait Shop {
     /// A specific error type, which the client can match.
+    #[rpc(read)]
     async fn price(&self, item: String) -> Result<u64, ShopError>;
 
     /// An alias of `Result`.
+    #[rpc(read)]
     async fn stock(&self, item: String) -> ShopResult<u32>;
 
     /// Any error as text: `rpcnet::Result<T>` is `Result<T, AppError>`.

@@ -10,9 +10,11 @@ use rpcnet_app::prelude::*;
 #[rpc_trait]
 trait Temperatures {
     /// Unary: one request, one response.
+    #[rpc(read)]
     async fn latest(&self) -> rpcnet::Result<i32>;
 
     /// Server streaming.
+    #[rpc(read)]
     async fn history(&self, hours: usize) -> rpcnet::Result<Streaming<i32>>;
 
     /// Client streaming. A method takes at most one stream, before or after its other arguments.
@@ -137,6 +139,7 @@ async fn an_item_can_be_an_error() -> rpcnet::Result<()> {
 #[rpc_trait]
 trait Sensor {
     /// Streams one reading per minute, for an hour.
+    #[rpc(read)]
     async fn watch(&self) -> rpcnet::Result<Streaming<i32>>;
 }
 

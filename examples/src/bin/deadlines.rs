@@ -9,6 +9,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 #[rpc_trait]
 trait Images {
     /// Fetches the image from the store.
+    #[rpc(read)]
     async fn resize(&self, ctx: Context, image: String) -> rpcnet::Result<String>;
 
     /// Runs once per request id, and to its end even if the client cancels the call.

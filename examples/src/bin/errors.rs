@@ -9,9 +9,11 @@ trait Shop {
     async fn order(&self, article: String, pieces: u32) -> Result<u32, OrderError>;
 
     /// Converts any error with `?`. The client gets its message.
+    #[rpc(read)]
     async fn parse(&self, pieces: String) -> rpcnet::Result<u32>;
 
     /// Panics.
+    #[rpc(read)]
     async fn count(&self) -> rpcnet::Result<u32>;
 
     /// Never returns.

@@ -4,7 +4,7 @@ use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Greeter {
-    #[rpc(idempotent)] // safe to retry on another worker
+    #[rpc(read)] // safe to retry on another worker
     async fn hello(&self, name: String) -> rpcnet::Result<String>;
 }
 

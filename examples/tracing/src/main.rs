@@ -22,7 +22,7 @@ trait Payments {
 
 #[rpc_trait]
 trait Fraud {
-    #[rpc(blocking)]
+    #[rpc(read, blocking)]
     fn check(&self, cents: u64) -> rpcnet::Result<()>;
 }
 

@@ -9,8 +9,8 @@ pub mod worker;
 /// Arithmetic, computed by a worker.
 #[rpc_trait]
 pub trait Compute {
-    /// Returns the square of a number. Running it twice does no harm, so the client may retry it on any worker.
-    #[rpc(idempotent)]
+    /// Returns the square of a number. It changes nothing, so the client may retry it on any worker.
+    #[rpc(read)]
     async fn square(&self, n: i64) -> Result<Squared, ComputeError>;
 
     /// Adds a number to a running total, and returns the total. The server recognizes retries by their request id and

@@ -55,3 +55,4 @@ mod testkit;
 mod unknown_fields;
 mod without_gossip;
 mod workers;
+mod writes;

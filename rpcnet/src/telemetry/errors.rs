@@ -215,7 +215,11 @@ impl MethodErrors {
     /// Logs a write that has succeeded `late` after its client gave up. The metrics have counted its call as timed out or cancelled.
     #[cold]
     pub(crate) fn handle_late_success(&self, late: Duration) {
-        if let Some(Due { suppressed, surge, note }) = error_due("late success", &self.method, "") {
+        let kind = Kind { reason: Some(Reason::DeadlineExceeded), ..Kind::new(Outcome::Ok) };
+
+        if let Some(Due { suppressed, surge, note }) =
+            self.add(kind, "", "a write succeeded without its client")
+        {
             info!(target: TARGET, method = &*self.method, late = %format_args!("{late:.1?}"), suppressed, surge, "a write succeeded after its client had given up{note}");
         }
     }
@@ -223,7 +227,11 @@ impl MethodErrors {
     /// Logs a write that the server drops, because it has run for `limit` without a client.
     #[cold]
     pub(crate) fn handle_endless_write(&self, limit: Duration) {
-        if let Some(Due { suppressed, surge, note }) = error_due("endless write", &self.method, "") {
+        let text = format!("a write was aborted after {limit:?} without its client");
+        let kind =
+            Kind { reason: Some(Reason::OutcomeUnknown), ..Kind::new(Outcome::Failed(Code::Cancelled)) };
+
+        if let Some(Due { suppressed, surge, note }) = self.add(kind, "", &text) {
             error!(
                 target: TARGET,
                 method = &*self.method,

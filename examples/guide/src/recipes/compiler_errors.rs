@@ -5,6 +5,7 @@ use rpcnet_app::prelude::*;
 
 #[rpc_trait]
 trait Orders {
+    #[rpc(read)]
     async fn count(&self) -> rpcnet::Result<u32>;
 }
 

@@ -11,7 +11,7 @@ pub(crate) trait Compression {
     /// Compresses and hashes up to [`CHUNK_BYTES_MAX`] bytes.
     ///
     /// The result depends only on the bytes, so a call can be retried on another worker.
-    #[rpc(idempotent)]
+    #[rpc(read)]
     async fn compress(&self, chunk: Bytes) -> Result<CompressResponse, CompressError>;
 }
 

@@ -12,7 +12,7 @@ pub(crate) trait Monitor {
     async fn page_url(&self) -> rpcnet::Result<String>;
 
     /// Returns the states of the workers, and the events from index `from_event`.
-    #[rpc(idempotent)]
+    #[rpc(read)]
     async fn report(&self, from_event: u32) -> rpcnet::Result<ClusterReport>;
 
     /// Kills the process of a worker while the gateway has at least one call to it in flight.

@@ -228,7 +228,8 @@ impl DetachedCall {
             let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
 
             let Some(limit) = abandoned_time_max(route) else { return pending().await };
-            tokio::time::sleep(limit).await;
+            // Boxed, so that the task of a keyed call has no room for it.
+            Box::pin(tokio::time::sleep(limit)).await;
             route.errors.handle_endless_write(limit);
         };
 

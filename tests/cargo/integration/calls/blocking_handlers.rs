@@ -315,3 +315,48 @@ fn the_server_answers_pings_while_a_handler_blocks() {
     };
     with_server(|server, _| server, test);
 }
+
+#[rpc_trait]
+trait Bank {
+    async fn transfer(&self, ctx: Context) -> rpcnet::Result<()>;
+}
+
+/// Blocks until the test releases it, and then reports whether it has seen the cancellation while it blocked.
+struct BlockingBank(CacheService, UnboundedSender<bool>);
+
+impl Bank for BlockingBank {
+    async fn transfer(&self, ctx: Context) -> rpcnet::Result<()> {
+        self.0.look_up(Lookup::MissInPlace);
+        let is_cancelled = ctx.is_cancelled();
+
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        Ok(self.1.send(is_cancelled)?)
+    }
+}
+
+#[test]
+fn a_drain_waits_for_a_write_that_blocks_while_its_client_disconnects() {
+    let ((cache, mut misses), (sender, mut credited)) = (cache(), unbounded_channel());
+
+    server_runtime().block_on(async {
+        let server = Server::builder().service(BankServer::new(BlockingBank(cache, sender)));
+        let server = server.layer(AuthorizeLayer::new(|_| Ok(()))).bind("127.0.0.1:0").await.unwrap();
+        let (address, handle) = (server.local_addr(), server.handle());
+        tokio::spawn(server.serve());
+
+        let bank = BankClient::connect(address).await.unwrap();
+        tokio::select! {
+            biased;
+            _ = misses.blocked.recv() => {}
+            _ = async move { bank.transfer().await } => panic!("the handler has not blocked"),
+        }
+
+        // Longer than the time after which a drain closes an idle connection.
+        let mut drain = std::pin::pin!(handle.drain(TEST_TIMEOUT));
+        tokio::time::timeout(Duration::from_millis(1500), &mut drain).await.unwrap_err();
+
+        misses.release.send(()).unwrap();
+        assert_eq!(drain.await.calls_aborted, 0);
+        assert_eq!(credited.try_recv(), Ok(true));
+    });
+}

@@ -35,6 +35,7 @@ trait Peer {
     async fn charge(&self, request_id: Uuid, cents: u64) -> Result<u64, PeerError>;
 
     /// Never returns.
+    #[rpc(read)]
     async fn hang(&self) -> Result<(), PeerError>;
 
     /// Returns when this number of calls to `hang` have started.

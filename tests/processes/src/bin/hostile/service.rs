@@ -36,6 +36,7 @@ pub(crate) trait Target {
     async fn changes(&self, changes: Vec<Change>) -> rpcnet::Result<usize>;
 
     /// Never returns and keeps its argument in memory.
+    #[rpc(read)]
     async fn hold_changes(&self, changes: Vec<Change>) -> rpcnet::Result<usize>;
 
     /// Reserves something, once per request id. The well-behaved client calls this method too.
@@ -48,9 +49,11 @@ pub(crate) trait Target {
     async fn blob(&self) -> rpcnet::Result<Bytes>;
 
     /// Returns 1 MiB after 500 ms.
+    #[rpc(read)]
     async fn late_blob(&self) -> rpcnet::Result<Bytes>;
 
     /// Never returns.
+    #[rpc(read)]
     async fn hold(&self) -> rpcnet::Result<()>;
 
     /// Runs for 500 ms. Keyed calls are not cancelled, so that a retry finds the response.
