@@ -40,7 +40,7 @@ pub(crate) trait Bench {
     /// Panics.
     async fn panic(&self) -> Result<(), BenchError>;
 
-    /// Waits until a test opens the gate.
+    /// Waits until a test opens the gate, or its client gives up.
     async fn wait(&self) -> Result<(), BenchError>;
 
     /// Adds to an account after 100 ms and returns the balance. Runs once per request id.
@@ -112,7 +112,13 @@ impl Bench for BenchHandler {
 
     async fn wait(&self) -> Result<(), BenchError> {
         let _guard = self.start_call();
-        self.gate.notified().await;
+        let context = Context::current().unwrap();
+
+        tokio::select! {
+            biased;
+            () = self.gate.notified() => {}
+            () = context.cancelled() => {}
+        }
         Ok(())
     }
 

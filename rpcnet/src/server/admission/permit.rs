@@ -72,6 +72,16 @@ impl RunPermit {
         self.run.nested_time = nested_time;
     }
 
+    /// Records that the client of a write has given up, while its handler continues.
+    #[cold]
+    pub(crate) fn handle_given_up(&mut self) {
+        if !std::mem::replace(&mut self.run.is_given_up, true) {
+            let state = &mut *self.admission.lock();
+            state.scheduler.handle_given_up(now(), self.run);
+            self.admission.flush(state);
+        }
+    }
+
     /// Records that the call ends before its handler has returned.
     pub(crate) fn handle_dropped(&mut self) {
         self.ending = Ending::Dropped;

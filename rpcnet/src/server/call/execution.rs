@@ -5,7 +5,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
-    task::{Poll, ready},
+    task::Poll,
 };
 
 use bytes::Bytes;
@@ -77,7 +77,13 @@ impl Future for Execution {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let is_first_poll = matches!(self.stage, Stage::Admitted);
-        let mut result = ready!(self.poll_handler(cx));
+        let Poll::Ready(mut result) = self.poll_handler(cx) else {
+            let ReceivedRequest { context, permits, .. } = &mut self.request;
+            if context.runs_to_end() && context.is_cancelled() {
+                permits.server.iter_mut().for_each(RunPermit::handle_given_up);
+            }
+            return Poll::Pending;
+        };
         self.stage = Stage::Finished;
 
         let nested_time = self.request.context.nested_time().get();

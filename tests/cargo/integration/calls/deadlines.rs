@@ -84,6 +84,7 @@ async fn start_servers() -> (Channel, ResilientClient) {
 
 #[rpc_trait]
 trait Gateway {
+    #[rpc(read)]
     async fn unary(&self) -> rpcnet::Result<()>;
     async fn streaming(&self) -> rpcnet::Result<Streaming<()>>;
 }

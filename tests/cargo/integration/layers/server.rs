@@ -63,7 +63,7 @@ async fn releases_the_permit_of_a_cancelled_call() {
     assert!(!second.is_finished(), "the second call did not wait for the permit");
     first.abort();
     assert_eq!(second.await.unwrap().unwrap(), "next");
-    assert_eq!(test_server.handler.finished_calls(), 1, "the handler of the cancelled call was not dropped");
+    assert_eq!(test_server.handler.finished_calls(), 1, "the handler of the cancelled call still runs");
 }
 
 #[tokio::test(start_paused = true)]

@@ -104,7 +104,7 @@ async fn records_the_outcome_of_each_call_in_its_span() {
         assert!(spans.last_span(end).contains("trace_id=4bf92f3577b34da6a3ce929d0e0e4736 "), "{end}");
     }
 
-    start_waiting_call(&test_server, &bench).await.abort();
+    tokio::time::timeout(ms(20), bench.slow_echo("x".into())).await.unwrap_err();
     wait_for_delivery().await;
     for end in ["client", "server"] {
         assert!(

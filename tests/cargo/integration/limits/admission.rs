@@ -50,7 +50,11 @@ trait Media {
     async fn nest_from_low(&self) -> rpcnet::Result<String>;
 
     /// Uses one of four connections.
+    #[rpc(read)]
     async fn query(&self, millis: u64, meets: bool) -> rpcnet::Result<()>;
+
+    /// Uses the pool of `query` for 200 ms.
+    async fn update(&self) -> rpcnet::Result<()>;
 
     #[rpc(timeout = "60s")]
     async fn poll(&self, millis: u64) -> rpcnet::Result<()>;
@@ -122,6 +126,10 @@ impl Media for MediaService {
         let _connection = self.0.pool.acquire().await?;
         sleep(Duration::from_millis(millis)).await;
         Ok(())
+    }
+
+    async fn update(&self) -> rpcnet::Result<()> {
+        self.query(200, false).await
     }
 
     async fn poll(&self, millis: u64) -> rpcnet::Result<()> {
@@ -404,6 +412,24 @@ async fn a_slow_reader_and_a_silent_subscription_keep_their_slots() {
         sleep(SECOND / 2).await;
     }
     assert!(!waiting.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_write_gets_a_limit_and_its_pool_stays_useful() {
+    let media = MediaFixture::start(|server| server).await;
+    for _ in 0..100 {
+        media.client.update().await.unwrap();
+    }
+
+    let successes = Arc::new(AtomicUsize::new(0));
+    overload(100, || {
+        let (client, successes) = (media.client.clone(), Arc::clone(&successes));
+        async move { _ = successes.fetch_add(client.update().await.is_ok().into(), SeqCst) }
+    })
+    .await;
+
+    assert!(media.limit("Media/update").is_some());
+    assert!(successes.load(SeqCst) > 1_800, "{successes:?} of the 2 000 calls that the pool can serve");
 }
 
 #[tokio::test(start_paused = true)]

@@ -34,6 +34,8 @@ pub(crate) struct Run {
     pub(crate) nested_time: Duration,
     /// Whether it counts towards the slots or the automatic limit of its method.
     pub(crate) has_place: bool,
+    /// Whether it is a write whose client has given up.
+    pub(crate) is_given_up: bool,
     /// The number of calls of the method that had returned before its start.
     pub(super) returned_before: u32,
     /// The calls that were running at its start, including itself.
@@ -58,9 +60,16 @@ impl Run {
             waited,
             nested_time: Duration::ZERO,
             has_place,
+            is_given_up: false,
             returned_before: 0,
             concurrency: 0,
         }
+    }
+
+    /// Returns the deadline of a write that has continued beyond it.
+    #[inline]
+    pub(super) fn missed_deadline(&self, now: Instant) -> Option<Instant> {
+        self.deadline.filter(|deadline| self.is_given_up && now >= *deadline)
     }
 }
 

@@ -141,6 +141,11 @@ impl Line {
         Some(if seconds > TARGET_MIN.as_secs_f64() { Duration::from_secs_f64(seconds) } else { TARGET_MIN })
     }
 
+    /// Returns whether the last call that has returned was at the end of a long line.
+    pub(super) fn is_long(&self) -> bool {
+        self.last_in_line.is_some()
+    }
+
     /// Returns whether a line has recently delayed the calls.
     #[inline]
     fn is_proven(&self, now: Instant) -> bool {
@@ -194,11 +199,12 @@ impl Line {
         now: Instant,
         call: EndedCall,
         running: usize,
+        is_wasting: bool,
     ) -> Option<EndedCall> {
         let needs_limit = if call.has_timed_out() {
-            self.handle_timed_out(call)
+            self.handle_timed_out(call, is_wasting)
         } else {
-            self.handle_returned(now, call, running)
+            self.handle_returned(now, call, running, is_wasting)
         };
 
         let timeout = (call.run.waited + call.timeout).max(TIMEOUT_MIN).as_secs_f64();
@@ -225,18 +231,18 @@ impl Line {
     }
 
     /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
-    fn handle_timed_out(&mut self, call: EndedCall) -> bool {
+    fn handle_timed_out(&mut self, call: EndedCall, is_wasting: bool) -> bool {
         let had_time = |last: EndedCall| call.timeout > most_of(last.timeout);
         if !self.last_in_line.is_some_and(had_time) || self.has_met_burst(call) {
             return false;
         }
 
         self.timeouts += 1;
-        self.timeouts >= TIMEOUTS_MIN
+        is_wasting || self.timeouts >= TIMEOUTS_MIN
     }
 
     #[inline]
-    fn handle_returned(&mut self, now: Instant, call: EndedCall, running: usize) -> bool {
+    fn handle_returned(&mut self, now: Instant, call: EndedCall, running: usize, is_wasting: bool) -> bool {
         let target = self.target().unwrap_or_default();
 
         let waited_share = call.returned_meanwhile as f64 / f64::from(call.run.concurrency);
@@ -261,8 +267,8 @@ impl Line {
         // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.
         let blocks_runtime =
             call.ending == Ending::Computed && call.duration > target && running >= COMPUTING_CALLS_MIN;
-        let needs_limit =
-            steps > 0 && blocks_runtime || is_line && self.has_outgrown_timeout(call, running, steps);
+        let needs_limit = steps > 0 && blocks_runtime
+            || is_line && self.has_outgrown_timeout(call, running, steps, is_wasting);
 
         // A line that grows very fast or very slowly reaches the timeout before its steps show.
         let is_long = steps > 0 && call.duration > target.min(half_of(call.timeout))
@@ -277,7 +283,7 @@ impl Line {
     ///
     /// The line is not extrapolated, because a surge can end at any moment. A limit changes the order of calls, and would then lose
     /// some that have just enough time.
-    fn has_outgrown_timeout(&self, call: EndedCall, running: usize, steps: u32) -> bool {
+    fn has_outgrown_timeout(&self, call: EndedCall, running: usize, steps: u32, is_wasting: bool) -> bool {
         let throughput = call.returned_meanwhile.max(call.run.concurrency as usize) as f64 / call.seconds();
         let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
 
@@ -288,7 +294,9 @@ impl Line {
 
         // Without steps, further calls show only that this worker has a larger part of a shared line.
         let seconds = if has_steps && !self.has_met_burst(call) { seconds } else { call.seconds() };
-        seconds > (1.0 - self.backlog_share) * (call.run.waited + call.timeout).as_secs_f64()
+        let timeout = call.run.waited + call.timeout;
+        let length_max = if is_wasting { half_of(timeout) } else { timeout };
+        seconds > (1.0 - self.backlog_share) * length_max.as_secs_f64()
     }
 }
 

@@ -122,17 +122,23 @@ impl Method {
         self.limit.as_ref().filter(|limit| self.queue.len() > 0 || !limit.is_unused(now))
     }
 
-    /// Records a call that has run, and has freed its place.
+    /// Returns whether calls have recently waited long in the handlers.
+    pub(super) fn has_long_line(&self) -> bool {
+        self.limit.is_some() || self.line.is_long()
+    }
+
+    /// Records a call that has run and has freed its place, or the timeout of a write that continues.
     #[inline]
-    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending) {
+    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending, is_wasting: bool) {
         let duration = now.saturating_duration_since(run.started_at);
         let has_returned = ending != Ending::Dropped;
         self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
         // Under a limit, timeouts and the calls from before it show the old line instead of the next call.
+        let is_on_time = has_returned && run.has_place && run.missed_deadline(now).is_none();
         let is_typical = match &self.limit {
-            Some(limit) => has_returned && run.has_place && run.started_at > limit.started_at,
-            None => has_returned && run.has_place || self.gate != Gate::Automatic,
+            Some(limit) => is_on_time && run.started_at > limit.started_at,
+            None => is_on_time || self.gate != Gate::Automatic,
         };
         if is_typical {
             self.measured_calls = MEAN_CALLS.min(self.measured_calls + 1);
@@ -148,12 +154,16 @@ impl Method {
         // A client cancels its call slightly before the deadline of the server.
         if has_returned || duration > most_of(timeout) {
             let returned_meanwhile = self.returned.wrapping_sub(run.returned_before) as usize;
-            self.adjust_limit(now, EndedCall { run, ending, duration, timeout, returned_meanwhile });
+            self.adjust_limit(
+                now,
+                EndedCall { run, ending, duration, timeout, returned_meanwhile },
+                is_wasting,
+            );
         }
     }
 
     #[inline]
-    fn adjust_limit(&mut self, now: Instant, call: EndedCall) {
+    fn adjust_limit(&mut self, now: Instant, call: EndedCall, is_wasting: bool) {
         let mean = self.has_call_time().then_some(self.mean_seconds);
         if let Some(mean) = mean {
             self.line.handle_mean(mean);
@@ -161,8 +171,8 @@ impl Method {
 
         if let Some(limit) = &mut self.limit {
             limit.handle_ended(now, call, self.queue.len() > 0);
-            self.limit.take_if(|limit| mean.is_some_and(|mean| limit.is_useless(mean)));
-        } else if let Some(last) = self.line.handle_ended(now, call, self.places) {
+            self.limit.take_if(|limit| !is_wasting && mean.is_some_and(|mean| limit.is_useless(mean)));
+        } else if let Some(last) = self.line.handle_ended(now, call, self.places, is_wasting) {
             self.limit = Some(Limit::new(now, last, self.line.target()));
             self.queue.set_cause(if call.has_timed_out() { Cause::Timeouts } else { Cause::Growth });
             self.mean_seconds = 0.0;

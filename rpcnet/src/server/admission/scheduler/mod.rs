@@ -46,6 +46,14 @@
 //! 14. Losses count for calls with up to twice their timeout, and those of the calls that get turns take precedence.
 //! 15. Early rejections end when they multiply the calls, the queue does not grow in a pause, the starts of the method or of its main
 //!     caller rise, or no call is lost any more, and after 32 timeouts in any case.
+//!
+//! **Writes that outlive their client**
+//!
+//! 16. Such a write keeps its place, but its timeout counts at once for rule 5. Its duration does not count for rule 8.
+//! 17. A line of reads cannot outgrow their timeout, but a line of writes can, and then serves only calls without a client. If a write
+//!     returns from a line after its deadline, the server is therefore *wasting* for two timeouts. All its methods can share that line:
+//!     - A line gets a limit when it reaches half of the timeout, or at its first timeout.
+//!     - A limit ends only if no call reaches it.
 
 mod call;
 mod limit;
@@ -120,6 +128,8 @@ pub(super) struct Scheduler {
     /// The time with waiting calls, before the current period of it.
     waiting_time: Duration,
     waiting_since: Option<Instant>,
+    /// See rule 17.
+    wasting_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -130,6 +140,9 @@ struct Slots {
 
 /// The number of handlers without a caller that a hanging method has at least.
 const ABANDONED_MIN: usize = 64;
+
+/// The timeouts for which a late write shows that the server is wasting. Those of a rare method are that far apart.
+const WASTING_TIMEOUTS: u32 = 2;
 
 impl Scheduler {
     pub(super) fn new(ceilings: Ceilings) -> Self {
@@ -144,6 +157,7 @@ impl Scheduler {
             outputs: VecDeque::new(),
             waiting_time: Duration::ZERO,
             waiting_since: None,
+            wasting_until: None,
         }
     }
 
@@ -202,6 +216,14 @@ impl Scheduler {
     /// Frees the place of a call whose handler and response stream have ended.
     #[inline]
     pub(super) fn handle_released(&mut self, now: Instant, run: Run, ending: Ending) {
+        if let Some(deadline) = run.missed_deadline(now)
+            && self.methods[run.method].has_long_line()
+        {
+            let until = now + WASTING_TIMEOUTS * deadline.saturating_duration_since(run.started_at);
+            self.wasting_until = self.wasting_until.max(Some(until));
+        }
+
+        let is_wasting = self.is_wasting(now);
         let method = &mut self.methods[run.method];
         method.places -= usize::from(run.has_place);
         if let Gate::Slots(slots) = method.gate {
@@ -209,12 +231,23 @@ impl Scheduler {
         }
 
         if ending != Ending::Unused {
-            method.measure(now, run, ending);
+            method.measure(now, run, ending, is_wasting);
         }
         if method.limit.is_some() {
             self.aim_limit(now, run.method);
         }
         self.start_waiting(now);
+    }
+
+    /// Records that the client of a write has given up. The write continues, and would show its timeout only when it returns.
+    pub(super) fn handle_given_up(&mut self, now: Instant, run: Run) {
+        let is_wasting = self.is_wasting(now);
+        let method = &mut self.methods[run.method];
+
+        if method.gate == Gate::Automatic && method.limit.is_none() {
+            method.measure(now, run, Ending::Dropped, is_wasting);
+            self.aim_limit(now, run.method);
+        }
     }
 
     /// Records that a handler continues without its caller (+1), or that such a handler has ended (-1).
@@ -274,6 +307,16 @@ impl Scheduler {
     #[inline]
     pub(super) fn is_at_ceiling(&self) -> bool {
         self.running >= self.ceilings.running_max
+    }
+
+    #[inline]
+    fn is_wasting(&self, now: Instant) -> bool {
+        self.wasting_until.is_some_and(|until| now < until)
+    }
+
+    /// Returns when the limit of a method ends, unless a call postpones that.
+    fn stalls_at(&self, method: &Method) -> Option<Instant> {
+        Some(method.stalls_at()?).max(self.wasting_until)
     }
 
     /// Gives a limit the target of the others. On a shared pool, a method with a higher target would displace them.

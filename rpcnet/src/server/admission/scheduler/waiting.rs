@@ -61,13 +61,13 @@ impl Scheduler {
 
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let methods = self.waiting.iter().map(|method| &self.methods[*method]);
-        methods.flat_map(|method| [method.queue.next_timeout(), method.stalls_at()]).flatten().min()
+        methods.flat_map(|method| [method.queue.next_timeout(), self.stalls_at(method)]).flatten().min()
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         let mut next = self.waiting.first().copied();
         while let Some(index) = next {
-            if self.methods[index].stalls_at().is_some_and(|at| at <= now) {
+            if self.stalls_at(&self.methods[index]).is_some_and(|at| at <= now) {
                 self.methods[index].limit = None;
             }
 
