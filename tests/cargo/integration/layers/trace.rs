@@ -17,7 +17,7 @@ use tracing::{
     span::{Attributes, Id, Record},
 };
 
-use super::{ms, start_waiting_call};
+use super::ms;
 use crate::test_server::{BenchClient, TestServer, wait_for_delivery};
 
 /// Records the fields of each span as text.
