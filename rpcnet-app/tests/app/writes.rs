@@ -348,6 +348,9 @@ async fn a_transfer_credits_after_a_layer_has_timed_out() {
 
         timeout(SECOND, bank.client.transfer(5)).await.unwrap_err();
         assert_eq!(bank.books.take().await, ["debit", "credit"], "the client gave up before the layer");
+
+        bank.client.transfer_until_cancelled().await.unwrap_err();
+        assert_eq!(bank.books.take().await, ["debit", "refund"]);
     }
 }
 

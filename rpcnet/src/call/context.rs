@@ -82,8 +82,8 @@ struct Inner {
     retry: Option<Box<RetryHistory>>,
     peer: Arc<PeerInfo>,
     cancelled: AtomicBool,
-    /// Whether cancelling the original context also cancels this fork.
-    follows_original: bool,
+    /// The context whose cancellation also cancels this fork.
+    parent: Option<Arc<Inner>>,
     /// Whether a [`Cancellation`] comes too late.
     has_ended: AtomicBool,
     /// See [`Context::runs_to_end`]. Only used in the original context.
@@ -106,7 +106,7 @@ impl Inner {
         deadline: Option<Instant>,
         retry: Option<Box<RetryHistory>>,
         peer: &Arc<PeerInfo>,
-        original: Option<Arc<Inner>>,
+        parent: Option<&Context>,
     ) -> Arc<Self> {
         Arc::new(Self {
             head,
@@ -114,10 +114,10 @@ impl Inner {
             retry,
             peer: Arc::clone(peer),
             cancelled: AtomicBool::new(false),
-            follows_original: original.is_some(),
+            parent: parent.map(|parent| Arc::clone(&parent.inner)),
             has_ended: AtomicBool::new(false),
             runs_to_end: AtomicBool::new(false),
-            original,
+            original: parent.map(|parent| Arc::clone(parent.original())),
             response_extras: Mutex::default(),
             running_request: OnceLock::new(),
             cancel_notify: Notify::new(),
@@ -132,8 +132,7 @@ impl Inner {
     }
 
     fn is_cancelled(&self) -> bool {
-        self.cancelled.load(Ordering::Acquire)
-            || self.follows_original && self.original.as_deref().is_some_and(Self::is_cancelled)
+        self.cancelled.load(Ordering::Acquire) || self.parent.as_deref().is_some_and(Self::is_cancelled)
     }
 }
 
@@ -173,11 +172,11 @@ impl Context {
         }
     }
 
-    /// Returns a copy with another deadline. It is cancelled with its call, and can also be cancelled alone.
+    /// Returns a copy with another deadline. It is cancelled with this context, and can also be cancelled alone.
     pub(crate) fn fork(&self, deadline: Option<Instant>) -> Self {
         let Inner { head, retry, peer, .. } = &*self.inner;
         Self {
-            inner: Inner::new(head.clone(), deadline, retry.clone(), peer, Some(Arc::clone(self.original()))),
+            inner: Inner::new(head.clone(), deadline, retry.clone(), peer, Some(self)),
             priority: self.priority,
             ignores_deadline: false,
             #[cfg(feature = "tower")]
@@ -190,7 +189,7 @@ impl Context {
         let mut fork = self.fork(None);
         let inner = Arc::get_mut(&mut fork.inner).expect("a new fork has no clones");
         inner.head.metadata = None;
-        inner.follows_original = false;
+        inner.parent = None;
         fork
     }
 

@@ -247,10 +247,11 @@ impl DetachedCall {
 }
 
 /// Returns the time for which a handler can run without a client. A keyed one has no limit, because a retry can still get its result.
-/// Neither has one with `no_cancel`, which is the mark for a job of any length.
+/// Neither has one with `no_cancel`, which is the mark for a job of any length. A `blocking` one cannot be aborted.
 fn abandoned_time_max(route: &Route) -> Option<Duration> {
-    let timeout = route.method?.descriptor.timeout.unwrap_or_default();
-    route.is_unmarked_write.then_some(timeout.max(ABANDONED_TIME_MAX))
+    let method = &route.method?.descriptor;
+    let limit = method.timeout.unwrap_or_default().max(ABANDONED_TIME_MAX);
+    (route.is_unmarked_write && !method.blocking).then_some(limit)
 }
 
 /// The response of a keyed call. Dropping it tells the handler that the client gave up.
