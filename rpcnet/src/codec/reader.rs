@@ -6,7 +6,7 @@ use super::{
     CodecError,
     json::number::{self, Number},
     model::{
-        arguments::{ArgumentNames, locate_argument_error},
+        arguments::{ArgumentNames, locate_argument_error, locate_in_message},
         backtracking,
         bulk::NumberType,
         erased::{ErasedDeserializer, Hint, Source, Token},
@@ -30,12 +30,20 @@ pub(super) fn value_of<T: DeserializeOwned>(
     Ok(value.expect("a decoding succeeds only if it has read a value"))
 }
 
-/// Whether a type has used all of its message.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Coverage {
-    Complete,
-    /// It has skipped a value, or serde has copied one into a buffer, of which the type can ignore any part.
-    Uncertain,
+/// How much of its message a type has used.
+pub(super) struct Coverage {
+    /// False if it has skipped a value, or serde has copied one into a buffer, of which the type can ignore any part.
+    pub(super) is_complete: bool,
+    pub(super) skipped_field: Option<SkippedField>,
+}
+
+/// The first member with a value that a struct has skipped, because it reads no field of that name.
+pub(super) struct SkippedField {
+    pub(super) name: String,
+    /// The names that the struct reads.
+    pub(super) known: &'static [&'static str],
+    /// The end of an error message, with the type and the path.
+    pub(super) location: CodecError,
 }
 
 /// Splits a message into items.
@@ -46,8 +54,8 @@ pub(super) trait Lexer<'m> {
     /// Takes a scalar or the start of a container. For [`Hint::Option`], this is `null` or a wrapper.
     fn take(&mut self, hint: &Hint, is_key: bool) -> Result<Item<'m, Self::Container>>;
 
-    /// Skips a value. `member` is its container and its key, if it has one.
-    fn skip(&mut self, member: Option<(&Self::Container, &'m str)>) -> Result<()>;
+    /// Skips a value. `member` is its container and its key, if it has one. Returns false for `null`, or if the lexer reviews what it skips.
+    fn skip(&mut self, member: Option<(&Self::Container, &'m str)>) -> Result<bool>;
 
     /// Moves to the next element or entry of a container, after `count` earlier ones.
     fn advance(&mut self, container: &mut Self::Container, count: usize) -> Result<Next>;
@@ -115,7 +123,9 @@ pub(super) struct Reader<'m, L: Lexer<'m>> {
     containers: Vec<(Syntax<'m, L::Container>, Position<'m>)>,
     implied: Option<Implied<'m>>,
     is_at_key: bool,
-    pub(super) coverage: Coverage,
+    is_complete: bool,
+    /// The positions at the first [`SkippedField`]. Empty if there is none.
+    skipped_at: Vec<Position<'m>>,
 }
 
 /// How a container is written.
@@ -145,7 +155,8 @@ impl<'m, L: Lexer<'m>> Reader<'m, L> {
             containers: Vec::with_capacity(8),
             implied: None,
             is_at_key: false,
-            coverage: Coverage::Complete,
+            is_complete: true,
+            skipped_at: Vec::new(),
         }
     }
 
@@ -162,6 +173,18 @@ impl<'m, L: Lexer<'m>> Reader<'m, L> {
             Some(names) => locate_argument_error(names, is_missing, &self.positions(), error),
             None => locate_error("", &self.positions(), 0, error),
         })
+    }
+
+    /// Returns how much of the message [`decode`](Self::decode) has used.
+    pub(super) fn coverage(&self, names: ArgumentNames<'_>) -> Coverage {
+        let skipped_field = self.skipped_at.last().and_then(|position| {
+            Some(SkippedField {
+                name: position.key?.to_owned(),
+                known: position.fields?,
+                location: locate_in_message(names, &self.skipped_at, CodecError::new("")),
+            })
+        });
+        Coverage { is_complete: self.is_complete, skipped_field }
     }
 
     /// Returns the position in each open container, starting with the outermost.
@@ -192,12 +215,21 @@ impl<'m, L: Lexer<'m>> Reader<'m, L> {
 
     fn skip(&mut self) -> Result<Token<'m>> {
         self.is_at_key = false;
-        self.coverage = Coverage::Uncertain;
         let member = match self.containers.last() {
             Some((Syntax::Lexed(container), Position { key: Some(key), .. })) => Some((container, *key)),
             _ => None,
         };
-        self.lexer.skip(member).map(|()| Token::Unit)
+
+        if self.lexer.skip(member)? {
+            self.is_complete = false;
+
+            let is_unknown_field =
+                self.containers.last().is_some_and(|(_, position)| position.is_at_unknown_field());
+            if is_unknown_field && self.skipped_at.is_empty() {
+                self.skipped_at = self.positions();
+            }
+        }
+        Ok(Token::Unit)
     }
 
     #[inline(never)]
@@ -249,7 +281,7 @@ impl<'m, L: Lexer<'m>> Source<'m> for Reader<'m, L> {
             (Hint::Newtype(_), _) => return Ok(self.open(Token::Wrapper, Syntax::Transparent, hint)),
             (_, Some(implied)) => return self.read_implied(implied, hint),
             (Hint::Ignored, _) => return self.skip(),
-            _ if hint.is_buffer() => self.coverage = Coverage::Uncertain,
+            _ if hint.is_buffer() => self.is_complete = false,
             _ => {}
         }
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::{DescribedType, MethodDescriptor, PrintError, same_name::ServiceCheck};
 use crate::{
     base::MethodId,
-    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed},
+    codec::{CodecError, Codecs, Layout, MessageType},
     wire::MethodVersions,
 };
 
@@ -64,50 +64,18 @@ impl MethodLayout {
             print_error: OnceLock::new(),
             described_types: OnceLock::new(),
         };
-        layout.fingerprint = layout.fingerprint_with(layout.arguments.description());
+        layout.fingerprint = layout.compute_fingerprint();
         layout
     }
 
-    /// Returns the fingerprint of a version whose arguments have this description.
-    fn fingerprint_with(&self, arguments: String) -> u32 {
-        let [request_item, ok, err] = [&self.request_item, &self.ok, &self.err].map(Layout::description);
-        let hash = MethodId::from_name(&[arguments, request_item, ok, err].join("\n")).to_bits();
+    fn compute_fingerprint(&self) -> u32 {
+        let descriptions =
+            [&self.arguments, &self.request_item, &self.ok, &self.err].map(Layout::description);
+        let hash = MethodId::from_name(&descriptions.join("\n")).to_bits();
 
         let kind = self.descriptor.kind;
         let streams = u32::from(kind.has_request_stream()) | u32::from(kind.has_response_stream()) << 1;
         ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams
-    }
-
-    /// Returns an error if the arguments of a client with this fingerprint have an unknown name in the place of a missing one, and its
-    /// value would be lost, or can belong to another argument.
-    pub(crate) fn check_renamed_arguments(&self, message: &[u8], fingerprint: u32) -> Result<(), CodecError> {
-        let renamed = self.arguments.renamed_arguments(message);
-        let has_version = |optional| {
-            self.fingerprint_with(self.arguments.describe_other_version(&renamed, optional)) == fingerprint
-        };
-        if renamed.is_empty() || has_version(None) {
-            return Ok(());
-        }
-
-        for Renamed { index, name, placement } in &renamed {
-            let is_optional = self.arguments.is_optional_argument(*index);
-            let (unknown, missing) = (format!("{name:?}"), self.descriptor.argument_names()[*index]);
-
-            let is_doubtful = match placement {
-                // Only generated clients write the arguments in the order of the parameters.
-                Placement::Taken { .. } if fingerprint == 0 => true,
-                Placement::Taken { is_null } if is_optional => !is_null,
-                // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
-                Placement::Taken { .. } => has_version(Some(*index)),
-                Placement::Ignored => true,
-            };
-            if is_doubtful {
-                let error =
-                    CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{missing}`"));
-                return Err(error.into_unknown_field());
-            }
-        }
-        Ok(())
     }
 
     /// Returns the layouts of all methods that this process has used.

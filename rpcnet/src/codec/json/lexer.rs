@@ -96,8 +96,8 @@ impl<'t> Lexer<'t> for JsonLexer<'t> {
         })
     }
 
-    fn skip(&mut self, _: Option<(&Brackets, &'t str)>) -> Result<()> {
-        self.cursor.take_value().map(drop)
+    fn skip(&mut self, _: Option<(&Brackets, &'t str)>) -> Result<bool> {
+        Ok(self.cursor.take_value()? != "null")
     }
 
     #[inline]

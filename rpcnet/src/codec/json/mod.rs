@@ -26,7 +26,7 @@ use super::{
     Codec, CodecError, ORIGINAL_SEPARATOR,
     check::outline::{Outline, Tee},
     model::{
-        arguments::{ArgumentNames, Parameters, ReadOptional, Renamed},
+        arguments::{ArgumentNames, Parameters},
         erased::{ErasedSerialize, Source},
     },
     reader::{self, Coverage, ReadValue, Reader},
@@ -85,9 +85,7 @@ pub(super) fn decode_with(
     let mut space = Vec::new();
     let mut reader = Reader::new(lexer(text, &mut space));
     reader.decode(message.len(), names, is_missing, read)?;
-
-    let has_unknown_argument = arguments.is_some_and(|arguments| arguments.first_ignored().is_some());
-    Ok(if has_unknown_argument { Coverage::Uncertain } else { reader.coverage })
+    Ok(reader.coverage(names))
 }
 
 fn lexer<'t>(text: &'t str, space: &'t mut Vec<u8>) -> JsonLexer<'t> {
@@ -121,15 +119,9 @@ pub(super) fn source(text: &str) -> impl Source<'_> {
     Reader::new(JsonLexer { cursor: Cursor::new(text), scratch: Scratch::Free(&mut []) })
 }
 
-/// Returns the arguments that can have other names in the message. [`decode`] reports all errors.
-pub(super) fn renamed_arguments(
-    message: &[u8],
-    parameters: Parameters<'_>,
-    read: ReadOptional<'_>,
-) -> Vec<Renamed> {
-    let fits =
-        |index, value: &str| decode_with(value.as_bytes(), None, &mut |source| read(index, source)).is_ok();
-    arguments::parse(parameters, split(message).0).map_or(Vec::new(), |arguments| arguments.renamed(fits))
+/// Returns the name of the first unknown argument that has a value. [`decode`] reports all errors.
+pub(super) fn unknown_argument(message: &[u8], parameters: Parameters<'_>) -> Option<String> {
+    arguments::parse(parameters, split(message).0).ok()?.unknown
 }
 
 /// Returns the text of the value that [`decode`] reads.

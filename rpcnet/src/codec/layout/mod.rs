@@ -28,12 +28,11 @@ use super::{
     check::{canonical::CanonicalWriter, dropped, outline::Strictness},
     json,
     model::{
-        arguments::{Parameters, Placement, ReadOptional, Renamed, tuple_depth},
+        arguments::{Parameters, tuple_depth, unknown_name},
         backtracking,
         erased::ErasedSerialize,
     },
     named, plain,
-    reader::Coverage,
     reflect::{Ambiguity, Graph, Trace, Traceable},
 };
 use crate::base::Attachment;
@@ -218,32 +217,14 @@ impl Layout {
 
     /// Returns the input of the fingerprint: equal for two types only if one can decode the bincode of the other.
     pub(crate) fn description(&self) -> String {
-        self.describe_other_version(&[], None)
-    }
-
-    /// Returns the description of a version that has other names, and possibly an `Option` around the argument at `optional`.
-    pub(crate) fn describe_other_version(&self, renamed: &[Renamed], optional: Option<usize>) -> String {
-        let mut names: Vec<&str> = self.argument_names.clone().unwrap_or_default();
-        let taken = renamed.iter().filter(|argument| matches!(argument.placement, Placement::Taken { .. }));
-        taken.for_each(|argument| names[argument.index] = &argument.name);
-
-        let mut description = names.join(",");
-        for (index, part) in self.descriptions.iter().enumerate() {
-            description.extend(if optional == Some(index) {
-                [":option(", part, ",)"]
-            } else {
-                [":", part, ""]
-            });
+        let mut description = self.argument_names.as_deref().unwrap_or_default().join(",");
+        for part in &self.descriptions {
+            description.extend([":", part]);
         }
         if !matches!(self.support, Support::Bincode(_)) {
             description += ":json";
         }
         description
-    }
-
-    /// Returns whether an argument is known to be an `Option`.
-    pub(crate) fn is_optional_argument(&self, index: usize) -> bool {
-        self.descriptions.get(index).is_some_and(|description| description.starts_with("option("))
     }
 
     fn parameters(&self) -> Option<Parameters<'_>> {
@@ -295,20 +276,19 @@ impl Layout {
         FallbackReason::Value
     }
 
-    /// Returns the unknown arguments of `message` that can be missing ones with other names.
-    pub(crate) fn renamed_arguments(&self, message: &[u8]) -> Vec<Renamed> {
-        let read: ReadOptional<'_> = &|index, source| match self.message_type.parts.get(index) {
-            Some(part) if self.is_optional_argument(index) => (part.deserialize)(source).map(drop),
-            _ => Err(CodecError::new("the argument is required")),
-        };
+    /// Returns an error if `message` has a value for an argument that the method lacks.
+    pub(crate) fn check_argument_names(&self, message: &[u8]) -> Result<(), CodecError> {
+        let Some(parameters) = self.parameters() else { return Ok(()) };
 
-        match (Codec::of_message(message), self.parameters()) {
-            (Codec::Named, Some(parameters)) => named::renamed_arguments(message, parameters, read),
-            // Plain JSON has no unknown names.
-            (Codec::Json, Some(parameters)) if !message.starts_with(plain::PREFIX) => {
-                json::renamed_arguments(message, parameters, read)
-            }
-            _ => Vec::new(),
+        let unknown = match Codec::of_message(message) {
+            Codec::Named => named::unknown_argument(message, parameters),
+            // The decoding of plain JSON rejects all unknown names.
+            Codec::Json if !message.starts_with(plain::PREFIX) => json::unknown_argument(message, parameters),
+            _ => None,
+        };
+        match unknown {
+            Some(name) => Err(unknown_name("argument", &name, parameters.names.iter().copied())),
+            None => Ok(()),
         }
     }
 
@@ -358,8 +338,8 @@ impl Layout {
             Some(parameters) => plain::decode_boxed(read, message, parameters),
             None => {
                 let (value, coverage) = dropped::decode_boxed(read, message, parameters)?;
-                if unknown == UnknownFields::Reject && coverage == Coverage::Uncertain {
-                    plain::unknown::check(read, message, parameters, &*value)?;
+                if unknown == UnknownFields::Reject && !coverage.is_complete {
+                    plain::unknown::check(read, message, parameters, &*value, coverage.skipped_field)?;
                 }
                 Ok(value)
             }

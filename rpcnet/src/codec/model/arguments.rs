@@ -2,10 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{
-    erased::ErasedDeserializer,
-    position::{Position, locate_error},
-};
+use super::position::{Position, locate_error};
 use crate::codec::CodecError;
 
 /// The length of the longest tuple that serde supports. The generated code puts more arguments into a tuple of tuples.
@@ -29,24 +26,6 @@ impl Parameters<'_> {
     }
 }
 
-/// An unknown argument that can be a missing one with another name.
-pub(crate) struct Renamed {
-    /// The index of the missing argument.
-    pub(crate) index: usize,
-    /// The name in the message.
-    pub(crate) name: String,
-    pub(crate) placement: Placement,
-}
-
-/// The place of an unknown argument, compared with that of a missing one.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Placement {
-    /// The same position in lists of the same length. Decoding takes the one for the other.
-    Taken { is_null: bool },
-    /// Any other place. The missing argument could hold the value.
-    Ignored,
-}
-
 /// Returns the number of tuples around each of `count` arguments.
 pub(crate) fn tuple_depth(count: usize) -> usize {
     count.saturating_sub(1).max(1).ilog(TUPLE_LEN_MAX) as usize + 1
@@ -55,14 +34,9 @@ pub(crate) fn tuple_depth(count: usize) -> usize {
 /// The received arguments, in the order of the method's parameters. `V` is an encoded value.
 pub(in crate::codec) struct Arguments<V> {
     pub(in crate::codec) values: Vec<Option<V>>,
-    renamed: Vec<Renamed>,
-    /// The first of the unknown arguments that have a value.
-    ignored: Vec<(String, V)>,
+    /// The name of the first unknown argument that has a value.
+    pub(in crate::codec) unknown: Option<String>,
 }
-
-/// Reads a value as the optional argument with this index. Fails for a required one.
-pub(in crate::codec) type ReadOptional<'f> =
-    &'f dyn Fn(usize, &mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>;
 
 /// A part of the tuple of arguments.
 pub(in crate::codec) enum TuplePart<V> {
@@ -75,7 +49,7 @@ pub(in crate::codec) enum TuplePart<V> {
 
 impl<V: Copy + PartialEq> Arguments<V> {
     pub(in crate::codec) fn by_position(values: Vec<Option<V>>) -> Self {
-        Self { values, renamed: Vec::new(), ignored: Vec::new() }
+        Self { values, unknown: None }
     }
 
     /// `null` is the encoding of `None`.
@@ -85,8 +59,7 @@ impl<V: Copy + PartialEq> Arguments<V> {
         received: impl Iterator<Item = Result<(Cow<'a, str>, V), CodecError>>,
     ) -> Result<Self, CodecError> {
         let mut values = vec![None; parameters.names.len()];
-        let mut unknown = Vec::new();
-        let mut count = 0;
+        let mut unknown = None;
 
         for argument in received {
             let (name, value) = argument?;
@@ -94,39 +67,11 @@ impl<V: Copy + PartialEq> Arguments<V> {
                 Some(index) if values[index].replace(value).is_some() => {
                     return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
                 }
-                Some(_) => {}
-                // Beyond the parameters, a message can have any number of names.
-                None if count >= values.len() && (value == null || unknown.len() > 2 * values.len()) => {}
-                None => unknown.push((count, name.into_owned(), value)),
-            }
-            count += 1;
-        }
-
-        let mut arguments = Self::by_position(values);
-        for (index, name, value) in unknown {
-            if count == arguments.values.len() && arguments.is_missing(index) {
-                arguments.values[index] = Some(value);
-                arguments.renamed.push(Renamed {
-                    index,
-                    name,
-                    placement: Placement::Taken { is_null: value == null },
-                });
-            } else if value != null {
-                arguments.ignored.push((name, value));
+                None if value != null && unknown.is_none() => unknown = Some(name.into_owned()),
+                _ => {}
             }
         }
-        Ok(arguments)
-    }
-
-    /// Returns the arguments that were found by their positions, and the first ignored one that `fits` a missing one.
-    pub(in crate::codec) fn renamed(mut self, fits: impl Fn(usize, V) -> bool) -> Vec<Renamed> {
-        let lost = self.ignored.into_iter().find_map(|(name, value)| {
-            let index =
-                (0..self.values.len()).find(|&index| self.values[index].is_none() && fits(index, value))?;
-            Some(Renamed { index, name, placement: Placement::Ignored })
-        });
-        self.renamed.extend(lost);
-        self.renamed
+        Ok(Self { values, unknown })
     }
 
     /// Passes the parts of the tuple to `write`, in order.
@@ -135,11 +80,6 @@ impl<V: Copy + PartialEq> Arguments<V> {
             0 => write(TuplePart::Null),
             count => write_tuple(&self.values, tuple_depth(count), write),
         }
-    }
-
-    /// Returns the name of an unknown argument that has a value.
-    pub(in crate::codec) fn first_ignored(&self) -> Option<&str> {
-        self.ignored.first().map(|(name, _)| name.as_str())
     }
 
     pub(in crate::codec) fn is_missing(&self, index: usize) -> bool {

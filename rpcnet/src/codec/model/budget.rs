@@ -35,6 +35,11 @@ impl DecodedBytes {
     pub(crate) fn count(self) -> usize {
         DECODED_BYTES.get().wrapping_sub(self.at_start)
     }
+
+    /// Removes the bytes since the start from all measurements, after their values were dropped.
+    pub(in crate::codec) fn discard(self) {
+        DECODED_BYTES.set(self.at_start);
+    }
 }
 
 /// The memory that the value of a message may take, in bytes.

@@ -8,6 +8,8 @@ use crate::codec::CodecError;
 pub(in crate::codec) struct Position<'m> {
     /// Empty if the container is not a struct or an enum.
     type_name: &'static str,
+    /// The names that a struct reads.
+    pub(in crate::codec) fields: Option<&'static [&'static str]>,
     /// The length of a tuple, and otherwise 0.
     len_min: usize,
     /// The number of elements or entries that were started.
@@ -27,7 +29,12 @@ impl<'m> Position<'m> {
     pub(in crate::codec) fn new(hint: &Hint) -> Self {
         let type_name = hint.type_key().map_or("", |key| key.name);
         let len_min = if let Hint::Tuple(_, len) = hint { *len } else { 0 };
-        Self { type_name, len_min, count: 0, key: None, has_ended: false }
+        let fields = if let Hint::Struct(_, fields) = hint { Some(*fields) } else { None };
+        Self { type_name, fields, len_min, count: 0, key: None, has_ended: false }
+    }
+
+    pub(in crate::codec) fn is_at_unknown_field(&self) -> bool {
+        self.fields.zip(self.key).is_some_and(|(fields, key)| !fields.contains(&key))
     }
 
     /// Moves to the next element, or behind the last one.

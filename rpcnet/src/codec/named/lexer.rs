@@ -43,8 +43,8 @@ impl<'m> Lexer<'m> for Cursor<'m> {
         })
     }
 
-    fn skip(&mut self, _: Option<(&Next, &'m str)>) -> Result<()> {
-        self.take_value().map(drop)
+    fn skip(&mut self, _: Option<(&Next, &'m str)>) -> Result<bool> {
+        Ok(self.take_value()? != [tag::NULL])
     }
 
     #[inline]

@@ -30,7 +30,7 @@ use super::{
     CodecError,
     check::outline::{Outline, Tee},
     model::{
-        arguments::{ArgumentNames, Arguments, Parameters, ReadOptional, Renamed, TuplePart, tuple_depth},
+        arguments::{ArgumentNames, Arguments, Parameters, TuplePart, tuple_depth},
         erased::ErasedSerialize,
     },
     reader::{self, Coverage, ReadValue, Reader},
@@ -101,33 +101,16 @@ pub(super) fn decode_with(
     let tuple = arguments.as_ref().map(to_tuple);
     let mut reader = Reader::new(Cursor::new(tuple.as_deref().unwrap_or(message.value), &message.names));
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
+    let names = parameters.map(|parameters| parameters.names);
 
-    reader.decode(bytes.len(), parameters.map(|parameters| parameters.names), is_missing, read)?;
+    reader.decode(bytes.len(), names, is_missing, read)?;
     reader.lexer.check_end()?;
-
-    let has_unknown_argument = arguments.is_some_and(|arguments| arguments.first_ignored().is_some());
-    Ok(if has_unknown_argument { Coverage::Uncertain } else { reader.coverage })
+    Ok(reader.coverage(names))
 }
 
-/// Returns the arguments that can have other names in the message. [`decode`] reports all errors.
-pub(super) fn renamed_arguments(
-    bytes: &[u8],
-    parameters: Parameters<'_>,
-    read: ReadOptional<'_>,
-) -> Vec<Renamed> {
-    let Ok(message) = Message::parse(bytes) else { return Vec::new() };
-    let includes = |all: &[&str], part: &[&str]| part.iter().all(|name| all.contains(name));
-    let sent = message.argument_names.as_deref().unwrap_or_default();
-    if includes(sent, parameters.names) || includes(parameters.names, sent) {
-        return Vec::new();
-    }
-
-    let arguments = match_arguments(parameters, &message).and_then(Result::ok);
-    let fits = |index, value: &[u8]| {
-        let mut reader = Reader::new(Cursor::new(value, &message.names));
-        reader.decode(value.len(), None, |_| false, &mut |source| read(index, source)).is_ok()
-    };
-    arguments.map_or(Vec::new(), |arguments| arguments.renamed(fits))
+/// Returns the name of the first unknown argument that has a value. [`decode`] reports all errors.
+pub(super) fn unknown_argument(bytes: &[u8], parameters: Parameters<'_>) -> Option<String> {
+    match_arguments(parameters, &Message::parse(bytes).ok()?)?.ok()?.unknown
 }
 
 /// Returns `None` if the message has the tuple of these parameters.

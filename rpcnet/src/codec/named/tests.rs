@@ -119,7 +119,7 @@ fn arguments_are_matched_by_name_as_in_json() {
         (encode_arguments((2, 1), &["limit", "id"]), Ok((1, Some(2)))),
         (encode_arguments((1,), &["id"]), Ok((1, None))),
         (encode_arguments((lines(), 1, 2), &["lines", "id", "limit"]), Ok((1, Some(2)))),
-        (encode_arguments((1, 2), &["key", "limit"]), Ok((1, Some(2)))),
+        (encode_arguments((1, 2), &["key", "limit"]), Err("missing argument `id`")),
         (encode_arguments((2, 1), &["count", "id"]), Ok((1, Some(2)))),
         (encode_arguments((), &[]), Err("missing argument `id`")),
         (encode_arguments((1, 2), &["id", "id"]), Err("duplicate argument `id`")),
@@ -134,10 +134,8 @@ fn arguments_are_matched_by_name_as_in_json() {
         assert_eq!(decode::<Parameters>(&message, parameters), expected);
         assert_eq!(json::decode::<Parameters>(&to_json(&message).unwrap(), parameters), expected);
     }
-    let renamed = renamed_arguments(&encode_arguments((1, 2), &["key", "limit"]), known, &|_, _| Ok(()));
-    assert!(
-        matches!(&renamed[..], [Renamed { index: 0, name, placement: crate::codec::Placement::Taken { is_null: false } }] if name == "key")
-    );
+    let unknown = unknown_argument(&encode_arguments((1, 2), &["key", "limit"]), known);
+    assert_eq!(unknown.as_deref(), Some("key"));
     for wrong_count in
         [encode_arguments((1,), &["limit", "id"]), encode_arguments((1, 2, 3), &["limit", "id"])]
     {

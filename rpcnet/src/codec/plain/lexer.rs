@@ -341,9 +341,9 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         })
     }
 
-    fn skip(&mut self, member: Option<(&Container<'t>, &'t str)>) -> Result {
+    fn skip(&mut self, member: Option<(&Container<'t>, &'t str)>) -> Result<bool> {
         if self.injected.pop().is_some() {
-            return Ok(());
+            return Ok(false);
         }
 
         let place = self.next_place();
@@ -362,7 +362,7 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
             Some((Container::Object { fields: None, .. }, _)) => self.mark(place, Mark::Untyped),
             _ => {}
         }
-        self.json.cursor.take_value().map(drop)
+        self.json.cursor.take_value().map(|_| false)
     }
 
     #[inline(always)]

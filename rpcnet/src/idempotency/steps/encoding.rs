@@ -76,8 +76,8 @@ pub(super) fn payload_for(request: &Request, message: &Message) -> Option<Bytes>
     };
     let method = request.layout?;
 
-    // An argument that was renamed without an alias would silently get its default.
-    method.check_renamed_arguments(&json, message.fingerprint).ok()?;
+    // A server of this version would reject the value of an argument that was removed, or renamed without an alias.
+    method.arguments.check_argument_names(&json).ok()?;
     to_json(&method.arguments, &json).is_some().then_some(json)
 }
 

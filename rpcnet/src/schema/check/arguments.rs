@@ -1,11 +1,11 @@
-//! Compares the arguments of two versions of a method. A server matches them by name, and with equal counts also by position.
+//! Compares the arguments of two versions of a method. A server matches them by name.
 
 use std::collections::BTreeSet;
 
 use super::{Comparison, retries::is_option};
 use crate::schema::{
-    Effect::{Ignored, Unknown, Works},
-    Field, Presence, untraced,
+    Effect::{AllFail, Ignored, SomeFail, Works},
+    Field, Presence, Severity, untraced,
 };
 
 impl<'s> Comparison<'s> {
@@ -21,12 +21,6 @@ impl<'s> Comparison<'s> {
                 self.compare_renamed_argument(at, before, after);
                 other_old.retain(|field| *field != before);
                 other_new.retain(|field| *field != after);
-            } else if is_taken_for((before, old), (after, new)) || is_taken_for((after, new), (before, old)) {
-                self.add_changed_value(at, format!(
-                    "argument `{}` is at the position of `{}`, and one can get the value of the other; keep the order until both \
-                     versions have the new names",
-                    after.name, before.name
-                ));
             }
         }
 
@@ -50,23 +44,23 @@ impl<'s> Comparison<'s> {
 
     fn compare_renamed_argument(&mut self, at: &str, before: &'s Field, after: &'s Field) {
         let (old_name, name) = (&before.name, &after.name);
+        let are_optional = [before, after].iter().all(|field| field.presence == Presence::Optional);
+        let rejected = if are_optional { SomeFail } else { AllFail };
         let is_read = [reads(after, before), reads(before, after)];
+        let [forward, backward] = is_read.map(|is_read| if is_read { Works } else { rejected });
 
         if is_read.contains(&true) {
-            // Without an alias, a server finds an optional argument by its position only if nothing else has changed.
-            let are_required = [before, after].iter().all(|field| field.presence == Presence::Required);
-            let [forward, backward] =
-                is_read.map(|is_read| if is_read || are_required { Works } else { Unknown });
             self.add(at, format!("argument `{name}` renamed from `{old_name}`"), forward, backward);
             // A record has the names of only the optional arguments.
             if is_option(self.new, after) {
                 self.warn_of_retries();
             }
         } else {
-            self.add_changed_value(at, format!(
-                    "argument `{name}` is in place of `{old_name}`; if it was renamed, add `#[rpc(alias = \"{old_name}\")]` to it, and \
-                     otherwise keep `{old_name}` until no client sends it"
-                ));
+            let description = format!(
+                "argument `{name}` is in place of `{old_name}`; if it was renamed, add `#[rpc(alias = \"{old_name}\")]` to it, and \
+                 otherwise keep `{old_name}` until no client sends it"
+            );
+            self.add(at, description, forward, backward).severity = Severity::Breaking;
         }
         self.compare_types(&format!("{at}.{}", after.name), &before.value, &after.value);
     }
@@ -78,10 +72,4 @@ fn reads(receiver: &Field, sender: &Field) -> bool {
 
 fn has_other_partner(field: &Field, fields: &[Field], paired: &Field) -> bool {
     fields.iter().any(|other| other != paired && (reads(field, other) || reads(other, field)))
-}
-
-/// A server takes an unknown argument for a missing one at its position, even if an alias in the client shows the right one.
-fn is_taken_for((sent, senders): (&Field, &[Field]), (read, receivers): (&Field, &[Field])) -> bool {
-    receivers.iter().all(|receiver| !reads(receiver, sent))
-        && senders.iter().all(|sender| !reads(read, sender))
 }

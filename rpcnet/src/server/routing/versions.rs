@@ -50,7 +50,7 @@ fn check_other_version(route: &Route, request: &mut ReceivedRequest) -> Result<(
         }
     }
     if let Some(method) = route.method {
-        let result = method.check_renamed_arguments(&request.payload, head.fingerprint);
+        let result = method.arguments.check_argument_names(&request.payload);
         result.map_err(|error| undecodable_arguments(method, request, &error))?;
     }
     if typed.is_none() {
@@ -104,7 +104,9 @@ pub(crate) fn check_keyed_fields(
     let arguments = &method.arguments;
     match catch_unwind(AssertUnwindSafe(|| arguments.check_fields(&request.payload))) {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) if error.is_unknown_field() => Err(undecodable_arguments(method, request, &error)),
+        Ok(Err(error)) if error.is_unknown_field() || error.is_temporary() => {
+            Err(undecodable_arguments(method, request, &error))
+        }
         // The handler reports arguments that cannot be decoded, unless the call gets a recorded response.
         _ if !arguments.can_decode(&request.payload) => Ok(()),
         Ok(Err(error)) => Err(undecodable_arguments(method, request, &error)),

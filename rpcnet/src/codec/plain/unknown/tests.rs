@@ -1,6 +1,9 @@
 //! Tests which members of another version a server rejects, and that it accepts each message of which nothing is lost.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -93,6 +96,30 @@ fn an_unknown_field_is_rejected_at_each_position_unless_it_is_none() {
     assert_rejects_note::<Flat<Item>>(&item, "");
     assert_rejects_note::<Flat<Option<Item>>>(&item, "");
     assert_rejects_note::<Flat<Tagged<Item>>>(&put, "");
+}
+
+#[test]
+fn a_new_field_of_a_struct_is_rejected_without_a_second_decoding() {
+    static DECODINGS: AtomicUsize = AtomicUsize::new(0);
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "Vec<Item>")]
+    struct Items(Vec<Item>);
+
+    impl From<Vec<Item>> for Items {
+        fn from(items: Vec<Item>) -> Self {
+            DECODINGS.fetch_add(1, Relaxed);
+            Self(items)
+        }
+    }
+
+    let layout = Layout::new("Orders/place", MessageType::of::<Items>(), None);
+    let message = Codec::Named.encode(&json!([{"count": 1}, {"count": 1, "counts": 2}])).unwrap();
+    let before = DECODINGS.load(Relaxed);
+
+    let error = layout.check_fields(&message).unwrap_err().to_string();
+    assert_eq!(error, "unknown field `counts` (the nearest name is `count`) in `Item` at `[1].counts`");
+    assert_eq!(DECODINGS.load(Relaxed) - before, 1);
 }
 
 #[test]

@@ -42,9 +42,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// returned.
 const RUNS_PER_LANE_MAX: usize = 16;
 
-/// Stands for the version of a method that has stored its arguments. Any value but 0 gets the strict rules for generated clients.
-const UNKNOWN_VERSION: u32 = u32::MAX;
-
 /// The runs of one lane of one method on this worker.
 struct LaneRuns {
     route: Arc<Route>,
@@ -230,11 +227,9 @@ fn receive(
         permits: CallPermits::default(),
     };
 
-    // An argument that was renamed without an alias would otherwise silently get its default.
-    let checked = method.check_renamed_arguments(&request.payload, UNKNOWN_VERSION);
+    // A worker that lacks an argument or a field, as after a rollback, leaves the request to one that knows it.
+    let checked = method.arguments.check_argument_names(&request.payload);
     checked.map_err(|error| undecodable_arguments(method, &request, &error))?;
-
-    // A worker that lacks a field, as after a rollback, leaves the request to one that knows it.
     check_keyed_fields(Some(method), &request)?;
     Ok(request)
 }

@@ -218,5 +218,5 @@ async fn a_misspelled_argument_of_an_untyped_call_is_not_taken_for_another_one()
     let json = |text: &str| [crate::Codec::JSON_PREFIX, text.as_bytes()].concat();
     assert_eq!(channel.call("Orders/delete", json(r#"{"force":true,"_id":1}"#)).await.unwrap(), json("true"));
     let error = channel.call("Orders/delete", json(r#"{"_id":1,"dry_run":true}"#)).await.unwrap_err();
-    assert!(error.to_string().contains(r#"unknown argument "dry_run" in place of `force`"#), "{error}");
+    assert!(error.to_string().contains("unknown argument `dry_run`"), "{error}");
 }
