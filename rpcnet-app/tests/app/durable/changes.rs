@@ -302,6 +302,51 @@ async fn an_order_with_a_new_argument_waits_after_a_rollback() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_order_whose_caller_lacks_a_new_field_finishes_after_a_rollback() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Basket {
+        cents: u64,
+    }
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct NewBasket {
+        cents: u64,
+        #[serde(default)]
+        is_gift: bool,
+    }
+    #[rpc_trait]
+    trait Baskets {
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid, basket: Basket) -> Result<u64, ShopError>;
+    }
+    #[rpc_trait(name = "Baskets")]
+    trait NewBaskets {
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid, basket: NewBasket) -> Result<u64, ShopError>;
+    }
+    impl Baskets for Tiers {
+        async fn buy(&self, ctx: Context, _: Uuid, basket: Basket) -> Outcome {
+            plain_order(ctx, self.clone(), basket.cents).await
+        }
+    }
+    impl NewBaskets for Tiers {
+        async fn buy(&self, ctx: Context, _: Uuid, basket: NewBasket) -> Outcome {
+            plain_order(ctx, self.clone(), basket.cents).await
+        }
+    }
+
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.add_service(NewBasketsServer::new).await;
+    BasketsClient::new(shop.client.clone()).buy(ID, Basket { cents: 5 }).await.unwrap_err();
+
+    shop.kill();
+    shop.set_warehouse_down(false);
+    shop.add_service(BasketsServer::new).await;
+    sleep(5 * MINUTE).await;
+    shop.assert_books(&[5], 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_from_before_the_attribute_gets_its_result_although_its_arguments_are_too_large() {
     #[rpc_trait(name = "Files")]
     trait OldFiles {

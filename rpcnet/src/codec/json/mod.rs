@@ -10,6 +10,7 @@ pub(super) mod arguments;
 pub(super) mod cursor;
 pub(super) mod lexer;
 pub(super) mod number;
+pub(super) mod sent;
 mod writer;
 
 use std::collections::BTreeSet;

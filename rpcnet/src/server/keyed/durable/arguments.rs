@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     base::{Executed, Reason, Status},
-    codec::{Codec, Layout, original_message},
+    codec::{Codec, Layout, keep_sent_members, original_message},
     descriptor::MethodLayout,
     server::{
         keyed::execute::json_message,
@@ -39,7 +39,17 @@ pub(super) fn to_json(method: &MethodLayout, request: &ReceivedRequest) -> Resul
     if json.len() > BYTES_MAX {
         return Err(too_large(json.len()));
     }
-    if value_of(layout, &message) != value_of(layout, &request.payload) {
+
+    // A version that lacks a field would leave the request to others because of its default, as after a rollback.
+    let value = value_of(layout, &request.payload);
+    if let Some(sent) = keep_sent_members(json, &request.payload)
+        && sent.len() < json.len()
+        && value_of(layout, &json_message(&sent)) == value
+    {
+        return Ok(sent);
+    }
+
+    if value_of(layout, &message) != value {
         return Err(changed_by_json());
     }
     Ok(json.to_owned())
