@@ -435,6 +435,22 @@ async fn a_field_that_no_worker_knows_costs_one_attempt_after_the_first_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn many_misspelled_names_do_not_reach_all_workers() {
+    let fleet = Fleet::new(false);
+    let workers = fleet.start_old(6).await;
+    let client = fleet.connect("web").await.client();
+
+    let mut attempts = Vec::new();
+    for number in 0..20 {
+        let arguments = format!(r#"{{"order":{{"cents":500,"typo{number}":1}}}}"#);
+        let call = client.call("Till/charge", [rpcnet::Codec::JSON_PREFIX, arguments.as_bytes()].concat());
+        attempts
+            .push(call.await.unwrap_err().status().and_then(FailedAttempts::from_status).unwrap().count());
+    }
+    assert_eq!(attempts, [vec![workers.len(); 16], vec![3; 4]].concat());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_gets_its_recorded_response_after_a_rollback() {
     let fleet = Fleet::new(true);
     let _workers = fleet.start_old(2).await;

@@ -25,8 +25,8 @@ pub(super) struct AttemptLog {
     is_reported: bool,
     /// At most [`CallReport::ATTEMPTS_MAX`]. A further attempt replaces the last one.
     attempts: Vec<AttemptReport>,
-    omitted_count: usize,
-    failure_count: usize,
+    omitted_count: u32,
+    failure_count: u32,
     wait_time: Duration,
     /// The workers that have replied to an attempt with a note, and their notes. It has the same limit as `attempts`.
     pub(super) notes: Vec<(NodeId, HandoverNote)>,
@@ -72,7 +72,7 @@ impl AttemptLog {
             return;
         }
 
-        self.failure_count += usize::from(has_failed);
+        self.failure_count += u32::from(has_failed);
         if self.attempts.len() == CallReport::ATTEMPTS_MAX {
             self.attempts.pop();
             self.omitted_count += 1;
@@ -122,7 +122,7 @@ impl AttemptLog {
         };
 
         let attempts: Vec<_> = self.attempts.iter().filter_map(failed).collect();
-        FailedAttempts { omitted: self.failure_count - attempts.len(), attempts }
+        FailedAttempts { omitted: self.failure_count as usize - attempts.len(), attempts }
     }
 
     pub(super) fn into_report(
@@ -135,7 +135,7 @@ impl AttemptLog {
         CallReport {
             method,
             attempts: self.attempts,
-            attempts_omitted: self.omitted_count,
+            attempts_omitted: self.omitted_count as usize,
             elapsed: now - self.started_at,
             wait_time: self.wait_time,
             failure: failure.cloned(),

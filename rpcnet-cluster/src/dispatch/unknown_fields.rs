@@ -18,13 +18,17 @@ pub(super) struct FieldSearch {
     pub(super) error: Status,
 }
 
+impl FieldSearch {
+    /// The number of workers that can refuse a call whose error the client has no room to remember.
+    pub(super) const UNREMEMBERED_REFUSALS_MAX: usize = 3;
+}
+
 /// The processes that have recently refused the calls of a method.
 ///
 /// A client cannot see which calls have the field, so each call gets its first refusal. It then skips the processes that have returned
 /// the same error before. Otherwise a client that sends a removed field would send each call to all workers.
 #[derive(Debug, Default)]
 pub(super) struct UnknownFields {
-    /// The newest is the first.
     errors: Vec<RefusingProcesses>,
 }
 
@@ -39,32 +43,32 @@ struct RefusingProcesses {
 impl UnknownFields {
     /// The types of a process never change. The limit only removes the processes that have ended.
     const DURATION: Duration = Duration::from_secs(10);
-    /// A further error replaces the oldest one.
+    /// A further error is not remembered, and its call gets no search. Otherwise each misspelled name would go to all workers.
     const ERRORS_MAX: usize = 16;
 
     pub(super) fn insert(&mut self, now: Instant, method: &str, error: &Status, worker: &Endpoint) {
         let error = hash_refusal(method, error);
         self.errors.retain(|known| now < known.expires_at);
 
-        if self.errors.iter().all(|known| known.error != error) {
-            self.errors.truncate(Self::ERRORS_MAX - 1);
+        if self.errors.len() < Self::ERRORS_MAX && self.errors.iter().all(|known| known.error != error) {
             let expires_at = now + Self::DURATION;
-            self.errors.insert(0, RefusingProcesses { error, processes: BTreeSet::new(), expires_at });
+            self.errors.push(RefusingProcesses { error, processes: BTreeSet::new(), expires_at });
         }
         if let Some(known) = self.errors.iter_mut().find(|known| known.error == error) {
             known.processes.extend(worker.connected_process());
         }
     }
 
-    /// Returns the ids of the processes that have returned this error.
-    pub(super) fn refusing_processes(&self, method: &str, error: &Status) -> BTreeSet<Uuid> {
+    /// Returns the ids of the processes that have returned this error, or `None` if it is not remembered.
+    pub(super) fn refusing_processes(&self, method: &str, error: &Status) -> Option<BTreeSet<Uuid>> {
         let error = hash_refusal(method, error);
         let known = self.errors.iter().find(|known| known.error == error);
-        known.map(|known| known.processes.clone()).unwrap_or_default()
+        known.map(|known| known.processes.clone())
     }
 }
 
-/// Leaves out the address of the worker, so that the workers of one version have the same hash.
+/// Leaves out the address of the worker and the path to the field, which has the indexes of lists and the keys of maps.
 fn hash_refusal(method: &str, error: &Status) -> u64 {
-    hash_key(Sentence::own_rejection(error, method).unwrap_or(error.message()).as_bytes())
+    let message = Sentence::own_rejection(error, method).unwrap_or(error.message());
+    hash_key(message.split_once(" at `").map_or(message, |(field, _)| field).as_bytes())
 }

@@ -73,7 +73,8 @@ impl Ejection {
     /// Sets whether new keyed calls avoid workers that are ejected or not ready. Default: true. Retries always go to the worker
     /// that has their record.
     ///
-    /// With false, each request id stays with its worker, and fails while that worker is broken.
+    /// With false, each request id stays with its worker, and fails while that worker is broken. It still moves if the worker lacks a field
+    /// of the call.
     #[must_use]
     pub fn moves_keyed_calls(self, enabled: bool) -> Self {
         Self { moves_keyed_calls: enabled, ..self }

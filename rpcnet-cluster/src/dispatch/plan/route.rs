@@ -17,7 +17,10 @@ use super::load_shedding::is_below_max_load;
 use crate::{
     balance::PickScope,
     base::Standing,
-    dispatch::{attempts::AttemptLog, call::Call, placement::Placement, retry::RetrySchedule, verdict::Cost},
+    dispatch::{
+        attempts::AttemptLog, call::Call, placement::Placement, retry::RetrySchedule,
+        unknown_fields::FieldSearch,
+    },
     endpoint::{Endpoint, EndpointStatus},
     registry::{Snapshot, Worker},
 };
@@ -283,6 +286,11 @@ impl Route<'_> {
         let processes = self
             .call
             .with_record(now, |record| record.unknown_fields.refusing_processes(method, &search.error));
+        if processes.is_none() && search.refusing.len() >= FieldSearch::UNREMEMBERED_REFUSALS_MAX {
+            return Err(Unavailable::UnknownField(search.error.clone()));
+        }
+
+        let processes = processes.unwrap_or_default();
         let is_pinned = |instance| self.schedule.pinned_to() == Some(instance);
 
         let mut refusing = search.refusing.clone();
@@ -294,7 +302,7 @@ impl Route<'_> {
         available.retain(|status| is_pinned(status.instance) || !refusing.contains(&status.instance));
 
         let is_exhausted = |status: &EndpointStatus| {
-            !is_pinned(status.instance) && self.schedule.last_cost(status.instance) == Some(Cost::Unsent)
+            !is_pinned(status.instance) && self.schedule.is_unreachable(status.instance)
         };
         if available.statuses.iter().all(is_exhausted) {
             return Err(Unavailable::UnknownField(search.error.clone()));

@@ -225,9 +225,9 @@ impl RetrySchedule {
         self.attempt_counts.get(instance) > 0
     }
 
-    /// Returns the cost of the last failure on this worker.
-    pub(crate) fn last_cost(&self, instance: Instance) -> Option<Cost> {
-        self.last_costs.get(&instance).copied()
+    /// Returns whether a second attempt could not be sent to this worker. A single failure can be that of an idle connection.
+    pub(crate) fn is_unreachable(&self, instance: Instance) -> bool {
+        self.attempt_counts.get(instance) > 1 && self.last_costs.get(&instance) == Some(&Cost::Unsent)
     }
 
     /// Starts no further attempt. The running ones can still succeed, and an earlier reason stays.
