@@ -87,3 +87,23 @@ fn a_renamed_optional_field_of_an_argument_fails_calls_in_both_orders() {
     assert!(status == 1 && output.contains(effects), "{output}");
     assert!(!output.contains("lost") && !output.contains("ignored"), "{output}");
 }
+
+#[test]
+fn two_changes_that_need_opposite_orders_fail() {
+    #[derive(Serialize, Deserialize)]
+    struct Order {
+        cents: u64,
+        #[serde(default)]
+        note: String,
+    }
+    #[rpc_trait]
+    trait Till {
+        async fn charge(&self, order: Order) -> rpcnet::Result<()>;
+    }
+
+    let old = Schema::of::<TillClient>();
+    assert_eq!(check(&[], &old, &Schema::of::<plain::TillClient>()).0, 0);
+
+    let (status, output) = check(&[], &old, &Schema::of::<discount::TillClient>());
+    assert!(status == 1 && output.contains("deploy the two changes separately"), "{output}");
+}

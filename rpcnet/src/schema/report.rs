@@ -23,6 +23,27 @@ impl Report {
         self.count(Severity::Breaking) > 0
     }
 
+    /// Makes a change of a service breaking if it fails all old clients, and another one does not let the clients go first.
+    pub(super) fn raise_opposite_orders(&mut self) {
+        // The location of a new method has no part. No call needs it yet.
+        let needs_workers_first = |change: &&Change| {
+            change.location.contains(' ')
+                && upgraded_first(change.old_clients, change.new_clients) == Some("workers")
+        };
+        let Some(other) = self.changes.iter().find(needs_workers_first) else { return };
+        let advice =
+            format!("; {} needs the workers first, so deploy the two changes separately", other.location);
+
+        for change in &mut self.changes {
+            let needs_clients_first =
+                (change.old_clients, change.new_clients) == (Effect::AllFail, Effect::Works);
+            if needs_clients_first && change.severity < Severity::Breaking {
+                change.severity = Severity::Breaking;
+                change.description += &advice;
+            }
+        }
+    }
+
     /// Returns whether all parts were checked, and all changes are [`Severity::Info`]. `rpcnet schema check --strict` requires this.
     pub fn is_clean(&self) -> bool {
         self.unchecked.is_empty() && self.count(Severity::Info) == self.changes.len()

@@ -46,6 +46,7 @@ pub fn check(old: &Schema, new: &Schema) -> Report {
             add_inferred(&mut found, compare(name, traced, [&old, &new]), described.is_some());
         }
 
+        found.raise_opposite_orders();
         report.changes.extend(found.changes);
         report.unchecked.extend(found.unchecked);
     }
