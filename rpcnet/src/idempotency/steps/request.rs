@@ -196,7 +196,7 @@ impl RequestWithSteps {
         self.steps.check_not_stopped_early(&run)?;
 
         let untyped = run.error_after_effect(ResponseKind::AppError);
-        if untyped.is_some() && response.kind == ResponseKind::AppError {
+        if response.kind == ResponseKind::AppError && (untyped.is_some() || !run.has_step_error()) {
             return Ok(false);
         }
 

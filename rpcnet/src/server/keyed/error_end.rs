@@ -30,10 +30,10 @@ pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response)
         _ if is_not_executed => return Ok(RunEnd::NotExecuted),
         Some(MissingResult::EarlierCall) => "a nested call may have run in an earlier attempt",
         _ if is_decided(route, error, missing) => return Ok(RunEnd::Decided),
-        _ if passes_on_refusal(context, missing) => return Ok(RunEnd::Undecided),
 
         // A step would store the error as its result, and never call again.
         _ if is_step => "the method has failed without `Context::final_error`",
+        _ if passes_on_refusal(context, missing) => return Ok(RunEnd::Undecided),
         // Suppose that the first run has charged, and this one fails before it gets that receipt.
         _ if context.is_rerun() => {
             "an earlier run may have taken effect, and this one has failed without `Context::final_error`"
@@ -51,12 +51,7 @@ fn is_decided(route: &Route, error: &Response, missing: Option<MissingResult>) -
     }
 
     // `?` converts the failure of a nested call into a typed error too.
-    if missing.is_some() {
-        return false;
-    }
-
-    // A durable method can refuse a request before its first step with any error.
-    error.kind == ResponseKind::TypedError || route.durable_method().is_some()
+    error.kind == ResponseKind::TypedError && missing.is_none()
 }
 
 /// Returns whether each nested call has a result, and that of a write is an error, such as a declined card.
@@ -66,7 +61,9 @@ fn passes_on_refusal(context: &Context, missing: Option<MissingResult>) -> bool 
 
 /// With these reasons, a cluster client neither retries the call nor counts it against the worker.
 fn without_result(route: &Route, is_step: bool, cause: &str, error: &Response) -> Status {
-    let text = error_text::shorten(error.print_error(route.method).text);
+    // The message of `StepIncomplete` is logged even after `hide_error_texts`.
+    let text = if is_step { error.error_text(route.method) } else { error.print_error(route.method).text };
+    let text = error_text::shorten(text);
     let status = |code, reason, advice: &str| {
         let message =
             format!("{cause}, so the request has no result; {advice}; the method has returned: {text}");

@@ -328,13 +328,16 @@ async fn a_rerun_that_fails_early_does_not_deny_the_charge_of_an_earlier_run() {
         if ctx.is_rerun() {
             return Err("the database is away".into());
         }
-        Ok(bank.charge(ID, 3).await?)
+        Ok(bank.charge(ctx.request_id().unwrap(), 3).await?)
     });
+    let other_id = Uuid::from_u128(8);
     shop.client.rerun(ID).await.unwrap_err();
+    shop.client.durable(other_id).await.unwrap_err();
 
-    let result = shop.client.rerun(ID).await;
-    let Err(CallError::OutcomeUnknown(status)) = result else { panic!("{result:?}") };
-    assert!(status.message().ends_with("the database is away"), "{status}");
+    for result in [shop.client.rerun(ID).await, shop.client.durable(other_id).await] {
+        let Err(CallError::OutcomeUnknown(status)) = result else { panic!("{result:?}") };
+        assert!(status.message().ends_with("the database is away"), "{status}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -389,7 +392,9 @@ async fn a_step_does_not_store_an_outage_that_its_method_passes_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_does_not_store_an_error_that_its_method_has_not_recorded() {
-    let inner = TestShop::new(|ctx, _| async move {
+    let inner = TestShop::new(|ctx, bank| async move {
+        // An error that the handler has ignored is not the cause.
+        bank.decline().await.unwrap_err();
         if ctx.is_rerun() { Ok(()) } else { Err("the database is away".into()) }
     });
     let outer = TestShop::new(move |ctx, _| {
@@ -417,13 +422,29 @@ async fn the_error_of_a_cleanup_does_not_make_a_rejected_write_final() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_durable_method_records_a_refusal_before_its_first_step() {
-    let shop = TestShop::new(|_, _| async { sold_out() });
-
+async fn a_durable_method_records_only_a_marked_app_error_before_its_first_step() {
+    let marked = TestShop::new(|ctx, _| async move { Err(ctx.final_error("sold out".into())) });
     for _ in 0..2 {
-        assert!(matches!(shop.client.durable(ID).await, Err(CallError::App(_))));
+        assert!(matches!(marked.client.durable(ID).await, Err(CallError::App(_))));
     }
-    assert_eq!(shop.runs(), 1);
+    assert_eq!(marked.runs(), 1);
+
+    let outage = TestShop::new(|ctx, _| async move {
+        if ctx.is_rerun() { Ok(()) } else { Err("the database is away".into()) }
+    });
+    outage.client.durable(ID).await.unwrap_err();
+    outage.client.durable(ID).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_method_does_not_record_an_outage_after_its_step() {
+    let shop = TestShop::new(|ctx, bank| async move {
+        ctx.run_step("charge", |id| bank.charge(id, 0)).await?;
+        if ctx.is_rerun() { Ok(()) } else { Err("the database is away".into()) }
+    });
+
+    shop.client.rerun(ID).await.unwrap_err();
+    shop.client.rerun(ID).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,7 +66,7 @@ impl Payment for Bank {
             return Err(ctx.not_executed("the ledger is away".into()));
         }
         ledger.charges.push(cents);
-        if cents == DECLINED { Err("declined".into()) } else { Ok(()) }
+        if cents == DECLINED { Err(ctx.final_error("declined".into())) } else { Ok(()) }
     }
 }
 
