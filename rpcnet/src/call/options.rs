@@ -156,7 +156,7 @@ impl CallOptions {
     }
 
     /// Marks an untyped call as safe to retry. Calls through a generated client ignore this option: the trait marks its
-    /// methods with `#[rpc(idempotent)]`.
+    /// methods with `#[rpc(idempotent)]`. A typed method needs that attribute at the server too, or a cancelled attempt continues there.
     #[must_use]
     pub fn idempotent(mut self, idempotent: bool) -> Self {
         self.extra_mut().idempotent = Some(idempotent);

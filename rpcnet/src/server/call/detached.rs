@@ -31,7 +31,7 @@ use crate::{
     },
 };
 
-/// The time for which a write without a mark can run after its client has given up, unless its method has a longer timeout. It is 30
+/// The time for which a write without a mark can run after its client has given up, unless its call has a longer timeout. It is 30
 /// default timeouts. A higher limit would keep a method whose handlers hang unavailable for longer.
 const ABANDONED_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
@@ -72,13 +72,14 @@ impl DetachedCalls {
 
         // A client in the same process owns its server, and can be dropped together with its call.
         let server = (!context.is_in_process()).then(|| self.subscribe());
+        let time_max = abandoned_time_max(route, &context);
         let future = Box::pin(AbandonedWrite {
             route: Arc::clone(route),
             context,
             since: Instant::now(),
             future: Some(future),
         });
-        drop(self.call(route, future, server).spawn());
+        drop(DetachedCall { time_max, ..self.call(route, future, server) }.spawn());
     }
 
     /// Starts a keyed call. It has no deadline, because the calls of its handler would inherit that.
@@ -112,7 +113,13 @@ impl DetachedCalls {
         future: HandlerFuture,
         server: Option<watch::Receiver<()>>,
     ) -> DetachedCall {
-        DetachedCall { future, route: Arc::clone(route), admission: Arc::clone(&self.admission), server }
+        DetachedCall {
+            future,
+            route: Arc::clone(route),
+            admission: Arc::clone(&self.admission),
+            time_max: None,
+            server,
+        }
     }
 
     fn subscribe(&self) -> watch::Receiver<()> {
@@ -125,8 +132,15 @@ impl DetachedCalls {
 
     /// Waits until the calls that have started so far have ended. Dropping the future aborts them.
     pub(crate) async fn join(&self) {
-        for calls in self.running.each_ref().map(|calls| calls.lock().take()).iter().flatten() {
+        for calls in self.running.each_ref().map(|calls| calls.lock().take()).into_iter().flatten() {
             calls.closed().await;
+        }
+    }
+
+    /// Waits until no call runs. The end of one task can detach its write again, as the timeout of a layer does.
+    pub(crate) async fn join_all(&self) {
+        while self.running.iter().any(|calls| calls.lock().is_some()) {
+            self.join().await;
         }
     }
 
@@ -204,6 +218,8 @@ struct DetachedCall {
     future: HandlerFuture,
     route: Arc<Route>,
     admission: Arc<Admission>,
+    /// The time for which it can run without a client. A keyed call has no limit, because a retry can still get its result.
+    time_max: Option<Duration>,
     /// `None` if no server can abort the call. Declared last, so that a drain also waits for the destructors of the call.
     server: Option<watch::Receiver<()>>,
 }
@@ -220,14 +236,14 @@ impl DetachedCall {
     }
 
     async fn run(mut self, mut sender: oneshot::Sender<Result<Response, Status>>) {
-        let Self { future, route, admission, server } = &mut self;
+        let Self { future, route, admission, time_max, server } = &mut self;
         let mut call = poll_fn(|cx| poll_or_catch_panic(&route.name, || future.as_mut().poll(cx)));
         let stopped = async { server.as_mut()?.changed().await.err() };
         let abandoned_too_long = async {
             sender.closed().await;
             let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
 
-            let Some(limit) = abandoned_time_max(route) else { return pending().await };
+            let Some(limit) = *time_max else { return pending().await };
             // Boxed, so that the task of a keyed call has no room for it.
             Box::pin(tokio::time::sleep(limit)).await;
             route.errors.handle_endless_write(limit);
@@ -246,12 +262,10 @@ impl DetachedCall {
     }
 }
 
-/// Returns the time for which a handler can run without a client. A keyed one has no limit, because a retry can still get its result.
-/// Neither has one with `no_cancel`, which is the mark for a job of any length. A `blocking` one cannot be aborted.
-fn abandoned_time_max(route: &Route) -> Option<Duration> {
-    let method = &route.method?.descriptor;
-    let limit = method.timeout.unwrap_or_default().max(ABANDONED_TIME_MAX);
-    (route.is_unmarked_write && !method.blocking).then_some(limit)
+/// Returns the time for which a write can run without a client. `no_cancel` is the mark for a job of any length.
+fn abandoned_time_max(route: &Route, context: &Context) -> Option<Duration> {
+    let timeout = route.method?.descriptor.timeout.max(context.time_remaining()).unwrap_or_default();
+    route.is_unmarked_write.then_some(timeout.max(ABANDONED_TIME_MAX))
 }
 
 /// The response of a keyed call. Dropping it tells the handler that the client gave up.

@@ -278,7 +278,7 @@ impl AcceptLoop {
             self.close_replay_connections().await;
             signal.local_calls_finished().await;
             // A retry may have started a look-up in the store.
-            self.dispatcher.detached.join().await;
+            self.dispatcher.detached.join_all().await;
             signal.run_before_stop().await;
         };
         if tokio::time::timeout(grace, finish).await.is_ok() {

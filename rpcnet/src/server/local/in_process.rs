@@ -29,7 +29,7 @@ use crate::{
 /// Calls a service in the same process, without a network. The function `in_process` of every generated client creates one.
 ///
 /// Calls behave as over a network: arguments and responses are encoded, deadlines apply, panics are caught, dropping the future
-/// cancels a read, a write runs to its end, and a repeated request id gets the stored response. The method runs in its own task. Needs a
+/// cancels a read, an unmarked write runs to its end, and a repeated request id gets the stored response. The method runs in its own task. Needs a
 /// tokio runtime.
 ///
 /// ```

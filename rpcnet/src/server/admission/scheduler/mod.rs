@@ -217,6 +217,7 @@ impl Scheduler {
     #[inline]
     pub(super) fn handle_released(&mut self, now: Instant, run: Run, ending: Ending) {
         if let Some(deadline) = run.missed_deadline(now)
+            && ending != Ending::Dropped
             && self.methods[run.method].has_long_line()
         {
             let until = now + WASTING_TIMEOUTS * deadline.saturating_duration_since(run.started_at);
