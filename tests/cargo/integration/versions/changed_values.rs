@@ -445,18 +445,22 @@ async fn an_argument_in_place_of_another_is_read_only_if_it_was_renamed() {
 
     let old = OldClient::new(InProcessChannel::new(NewServer::new(Service)).unwrap());
     let new = NewClient::new(InProcessChannel::new(OldServer::new(Service)).unwrap());
-    for error in [old.replaced(1, true).await.unwrap_err(), new.replaced(1, Some(true)).await.unwrap_err()] {
+    for result in [
+        old.replaced(1, true).await,
+        new.replaced(1, Some(true)).await,
+        old.renamed(Some(true)).await,
+        new.renamed(Some(true)).await,
+        old.extended(true).await,
+    ] {
+        let error = result.unwrap_err();
         assert_eq!(
             (error.reason(), error.executed()),
             (Some(rpcnet::Reason::IncompatibleMethod), Executed::No)
         );
-        assert!(format!("{error:?}").contains("in place of"), "{error:?}");
+        assert!(format!("{error:?}").contains("unknown argument"), "{error:?}");
     }
 
-    let renamed = [old.renamed(Some(true)).await, new.renamed(Some(true)).await];
-    for result in renamed.into_iter().chain([old.declared(true).await, old.extended(true).await]) {
-        assert_eq!(result.unwrap(), Some(true));
-    }
+    assert_eq!(old.declared(true).await.unwrap(), Some(true));
 
     let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
     let breaking = report.changes.iter().filter(|change| change.severity == Severity::Breaking);
@@ -469,7 +473,7 @@ async fn an_argument_in_place_of_another_is_read_only_if_it_was_renamed() {
 }
 
 #[test]
-fn arguments_that_are_renamed_and_reordered_at_once_are_breaking() {
+fn arguments_that_are_renamed_and_reordered_at_once_need_the_workers_first() {
     #[rpc_trait(name = "Accounts")]
     trait Old {
         async fn send(&self, from: u64, to: u64) -> Result<(), ()>;
@@ -484,7 +488,7 @@ fn arguments_that_are_renamed_and_reordered_at_once_are_breaking() {
     }
 
     let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
-    assert!(report.is_breaking() && report.to_string().contains("keep the order"), "{report}");
+    assert!(!report.is_breaking() && report.to_string().contains("upgrade the workers first"), "{report}");
 }
 
 #[tokio::test]
@@ -528,18 +532,19 @@ async fn a_renamed_optional_argument_beside_a_new_one_is_not_lost() {
             new.shifted(Some(true), 1, Some(30)).await,
             old.dynamic(Some(30.into())).await,
             old.moved(Some(Uuid::nil()), 1).await,
+            new.shifted(Some(true), 1, None).await,
+            old.unrelated(1, "eu".into()).await,
         ] {
             let error = result.unwrap_err();
             assert_eq!(
                 (error.reason(), error.executed()),
                 (Some(rpcnet::Reason::IncompatibleMethod), Executed::No)
             );
-            assert!(format!("{error:?}").contains("in place of"), "{error:?}");
+            assert!(format!("{error:?}").contains("unknown argument"), "{error:?}");
         }
 
         assert_eq!(old.purge(None).await.unwrap(), "(None, None)");
-        assert_eq!(new.shifted(Some(true), 1, None).await.unwrap(), "(1, None)");
-        assert_eq!(old.unrelated(1, "eu".into()).await.unwrap(), "(1, None, None)");
+        assert_eq!(new.shifted(None, 1, None).await.unwrap(), "(1, None)");
     }
 
     let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());

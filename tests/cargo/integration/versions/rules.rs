@@ -48,7 +48,11 @@ fn predict(old: &Schema, new: &Schema, method: &str) -> [Effect; 2] {
         .changes
         .iter()
         .fold([Works; 2], |[old, new], change| [old.max(change.old_clients), new.max(change.new_clients)]);
-    assert_eq!(report.is_breaking(), worst[0] == AllFail, "{report}");
+
+    // The clients can stop sending an optional field first.
+    let removes_optional =
+        worst[1] == Works && report.changes.iter().all(|change| change.description.starts_with("optional"));
+    assert_eq!(report.is_breaking(), worst[0] == AllFail && !removes_optional, "{report}");
     worst.map(|effect| if effect == Ignored { Works } else { effect })
 }
 
@@ -67,12 +71,25 @@ async fn observe<C: Message, S: Message>(client_values: &[C], server_values: &[S
 }
 
 /// Checks a change and its reversal, in arguments and in results. The effects are those in arguments, on old and on new clients.
-async fn assert_rule<O: Message, N: Message>(old: &[O], new: &[N], [forward, backward]: [Effect; 2]) {
-    assert_eq!(observe(old, new).await, [forward, backward]);
-    assert_eq!(observe(new, old).await, [backward, forward]);
+async fn assert_rule<O: Message, N: Message>(old: &[O], new: &[N], effects: [Effect; 2]) {
+    assert_rules(old, new, effects, effects).await;
+}
+
+/// Checks a change with other effects in results. Each pair has the effect on old values first.
+async fn assert_rules<O: Message, N: Message>(
+    old: &[O],
+    new: &[N],
+    [old_argument, new_argument]: [Effect; 2],
+    [old_result, new_result]: [Effect; 2],
+) {
+    assert_eq!(observe(old, new).await, [old_argument, new_result]);
+    assert_eq!(observe(new, old).await, [new_argument, old_result]);
+
     let (old, new) = (Schema::of::<StoreClient<O>>(), Schema::of::<StoreClient<N>>());
-    assert_eq!([predict(&old, &new, "/put"), predict(&new, &old, "/get")], [[forward, backward]; 2]);
-    assert_eq!([predict(&old, &new, "/get"), predict(&new, &old, "/put")], [[backward, forward]; 2]);
+    assert_eq!(predict(&old, &new, "/put"), [old_argument, new_argument]);
+    assert_eq!(predict(&new, &old, "/put"), [new_argument, old_argument]);
+    assert_eq!(predict(&old, &new, "/get"), [new_result, old_result]);
+    assert_eq!(predict(&new, &old, "/get"), [old_result, new_result]);
 }
 
 messages! {
@@ -90,14 +107,14 @@ async fn optional_field_added_or_removed() {
         #[serde(deny_unknown_fields)] struct Strict { count: u8, price: u8 }
     }
     let new = &[New { note: Some(1), count: 1, gift: true, price: 2 }];
-    assert_rule(ORDERS, new, [Works, Works]).await;
+    assert_rules(ORDERS, new, [Works, AllFail], [Works, Works]).await;
     assert_rule(&[Strict { count: 1, price: 2 }], new, [Works, AllFail]).await;
 }
 
 #[tokio::test]
 async fn required_field_added_or_removed() {
     messages! { struct New { count: u8, price: u8, tax: u8 } }
-    assert_rule(ORDERS, &[New { count: 1, price: 2, tax: 3 }], [AllFail, Works]).await;
+    assert_rules(ORDERS, &[New { count: 1, price: 2, tax: 3 }], [AllFail, AllFail], [AllFail, Works]).await;
 }
 
 #[tokio::test]
@@ -223,9 +240,9 @@ async fn arguments_and_methods_changed() {
     let old = OldClient::new(InProcessChannel::new(NewServer::new(Shop)).unwrap());
     let new = NewClient::new(InProcessChannel::new(OldServer::new(Shop)).unwrap());
     let rows = [
-        ("/required", [old.required(1, 7).await, new.required(7).await], [Works, AllFail]),
-        ("/optional", [old.optional(Some(1), 7).await, new.optional(7).await], [Works, Works]),
-        ("/renamed", [old.renamed(7).await, new.renamed(7).await], [Works, Works]),
+        ("/required", [old.required(1, 7).await, new.required(7).await], [AllFail, AllFail]),
+        ("/optional", [old.optional(Some(1), 7).await, new.optional(7).await], [SomeFail, Works]),
+        ("/renamed", [old.renamed(7).await, new.renamed(7).await], [Works, AllFail]),
         ("/reordered", [old.reordered(7, 1).await, new.reordered(1, 7).await], [Works, Works]),
         ("/removed", [old.removed().await, Ok(7)], [AllFail, Works]),
         ("/added", [Ok(7), new.added().await], [Works, AllFail]),
