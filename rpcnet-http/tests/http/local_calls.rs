@@ -15,6 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[rpc_trait]
 trait Jobs {
+    #[rpc(read)]
     async fn run(&self, ctx: Context, seconds: u64, padding: String) -> rpcnet::Result<Option<String>>;
     /// Returns endless items of this size.
     async fn log(&self, ctx: Context, bytes: usize) -> rpcnet::Result<Streaming<String>>;
