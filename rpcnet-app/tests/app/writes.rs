@@ -432,7 +432,7 @@ async fn a_transfer_ends_with_the_time_of_a_drain_and_with_its_server() {
 async fn a_transfer_that_never_ends_is_aborted_five_minutes_after_its_client_has_gone() {
     for settings in WITH_AND_WITHOUT_LAYERS {
         let (bank, log) = (TestBank::start(settings).await, Warnings::capture());
-        let client = bank.client.with(CallOptions::new().timeout(HOUR));
+        let client = bank.client.with(CallOptions::new().timeout(21 * MINUTE));
         timeout(20 * MINUTE, client.transfer(1_000_000)).await.unwrap_err();
 
         sleep(5 * MINUTE - SECOND).await;
@@ -448,14 +448,15 @@ async fn a_transfer_that_never_ends_is_aborted_five_minutes_after_its_client_has
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_timeout_in_the_trait_raises_that_limit_and_no_cancel_removes_it() {
+async fn a_long_timeout_raises_that_limit_and_no_cancel_removes_it() {
     let bank = TestBank::start(|server| server).await;
     timeout(SECOND, bank.client.settle(3000)).await.unwrap_err();
     timeout(SECOND, bank.client.settle(4000)).await.unwrap_err();
     timeout(SECOND, bank.client.migrate(80_000)).await.unwrap_err();
+    timeout(SECOND, bank.client.with(CallOptions::new().timeout(HOUR)).transfer(3000)).await.unwrap_err();
 
     sleep(24 * HOUR).await;
-    assert_eq!(bank.books.take().await, ["debit", "debit", "debit", "credit", "credit"]);
+    assert_eq!(bank.books.take().await, [&["debit"; 4][..], &["credit"; 3]].concat());
 }
 
 #[tokio::test(start_paused = true)]
