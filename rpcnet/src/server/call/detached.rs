@@ -15,7 +15,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::{runtime::Handle, sync::oneshot, time::Instant};
+use tokio::{
+    runtime::Handle,
+    sync::oneshot,
+    time::{Instant, Sleep, sleep},
+};
 use tracing::Instrument;
 
 use super::execution::{Execution, poll_or_catch_panic};
@@ -77,9 +81,11 @@ impl DetachedCalls {
             route: Arc::clone(route),
             context,
             since: Instant::now(),
+            time_max,
+            timer: None,
             future: Some(future),
         });
-        drop(DetachedCall { time_max, ..self.call(route, future, server) }.spawn());
+        drop(self.call(route, future, server).spawn());
     }
 
     /// Starts a keyed call. It has no deadline, because the calls of its handler would inherit that.
@@ -113,13 +119,7 @@ impl DetachedCalls {
         future: HandlerFuture,
         server: Option<watch::Receiver<()>>,
     ) -> DetachedCall {
-        DetachedCall {
-            future,
-            route: Arc::clone(route),
-            admission: Arc::clone(&self.admission),
-            time_max: None,
-            server,
-        }
+        DetachedCall { future, route: Arc::clone(route), admission: Arc::clone(&self.admission), server }
     }
 
     fn subscribe(&self) -> watch::Receiver<()> {
@@ -185,15 +185,30 @@ struct AbandonedWrite {
     route: Arc<Route>,
     context: Context,
     since: Instant,
+    time_max: Option<Duration>,
+    /// Created at the first poll, because a call can be dropped outside of a runtime.
+    timer: Option<Pin<Box<Sleep>>>,
     /// `None` after its end.
     future: Option<HandlerFuture>,
+}
+
+impl AbandonedWrite {
+    /// Returns an error when the write has run for too long.
+    fn poll_time_max(&mut self, cx: &mut TaskContext<'_>) -> Poll<Status> {
+        let Some(limit) = self.time_max else { return Poll::Pending };
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+
+        self.route.errors.handle_endless_write(limit);
+        Poll::Ready(Status::new(Reason::DeadlineExceeded, Executed::Unknown, "the write was aborted"))
+    }
 }
 
 impl Future for AbandonedWrite {
     type Output = Result<Response, Status>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
-        let result = ready!(self.future.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(cx)));
+        let poll = self.future.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(cx));
+        let Poll::Ready(result) = poll else { return self.poll_time_max(cx).map(Err) };
         self.future = None;
 
         // No connection takes them, and tasks of the handler can keep its context.
@@ -218,8 +233,6 @@ struct DetachedCall {
     future: HandlerFuture,
     route: Arc<Route>,
     admission: Arc<Admission>,
-    /// The time for which it can run without a client. A keyed call has no limit, because a retry can still get its result.
-    time_max: Option<Duration>,
     /// `None` if no server can abort the call. Declared last, so that a drain also waits for the destructors of the call.
     server: Option<watch::Receiver<()>>,
 }
@@ -236,24 +249,20 @@ impl DetachedCall {
     }
 
     async fn run(mut self, mut sender: oneshot::Sender<Result<Response, Status>>) {
-        let Self { future, route, admission, time_max, server } = &mut self;
+        let Self { future, route, admission, server } = &mut self;
         let mut call = poll_fn(|cx| poll_or_catch_panic(&route.name, || future.as_mut().poll(cx)));
         let stopped = async { server.as_mut()?.changed().await.err() };
-        let abandoned_too_long = async {
+        let count_if_abandoned = async {
             sender.closed().await;
             let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
-
-            let Some(limit) = *time_max else { return pending().await };
-            // Boxed, so that the task of a keyed call has no room for it.
-            Box::pin(tokio::time::sleep(limit)).await;
-            route.errors.handle_endless_write(limit);
+            pending::<()>().await;
         };
 
         let result = tokio::select! {
             biased;
             Some(_) = stopped => return,
             result = &mut call => result,
-            () = abandoned_too_long => return,
+            () = count_if_abandoned => return,
         };
 
         // The permits of the call are free before its client can send the next one.
@@ -262,10 +271,12 @@ impl DetachedCall {
     }
 }
 
-/// Returns the time for which a write can run without a client. `no_cancel` is the mark for a job of any length.
+/// Returns the time for which a write can run without a client. `no_cancel` is the mark for a job of any length, and a `blocking` handler
+/// cannot be aborted.
 fn abandoned_time_max(route: &Route, context: &Context) -> Option<Duration> {
-    let timeout = route.method?.descriptor.timeout.max(context.time_remaining()).unwrap_or_default();
-    route.is_unmarked_write.then_some(timeout.max(ABANDONED_TIME_MAX))
+    let method = route.method?.descriptor;
+    let timeout = method.timeout.max(context.time_remaining()).unwrap_or_default();
+    (route.is_unmarked_write && !method.blocking).then_some(timeout.max(ABANDONED_TIME_MAX))
 }
 
 /// The response of a keyed call. Dropping it tells the handler that the client gave up.
