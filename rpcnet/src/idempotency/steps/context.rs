@@ -124,7 +124,7 @@ impl Context {
     /// # async fn post_charge(_: Uuid, _: u64) -> std::io::Result<Option<String>> { Ok(None) }
     /// async fn order(ctx: Context) -> rpcnet::Result<String> {
     ///     let receipt = ctx.record_step("charge", |id| async move { Ok(post_charge(id, 500).await?) }).await?;
-    ///     Ok(receipt.ok_or("the card was declined")?)
+    ///     receipt.ok_or_else(|| ctx.final_error("the card was declined".into()))
     /// }
     /// ```
     ///

@@ -75,9 +75,6 @@ pub(super) fn payload_for(request: &Request, message: &Message) -> Option<Bytes>
         Codec::Bincode => message.json.clone()?,
     };
     let method = request.layout?;
-
-    // A server of this version would reject the value of an argument that was removed, or renamed without an alias.
-    method.arguments.check_argument_names(&json).ok()?;
     to_json(&method.arguments, &json).is_some().then_some(json)
 }
 

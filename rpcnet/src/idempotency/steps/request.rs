@@ -196,8 +196,15 @@ impl RequestWithSteps {
         self.steps.check_not_stopped_early(&run)?;
 
         let untyped = run.error_after_effect(ResponseKind::AppError);
-        if response.kind == ResponseKind::AppError && (untyped.is_some() || !run.has_step_error()) {
-            return Ok(false);
+        if response.kind == ResponseKind::AppError {
+            if untyped.is_some() {
+                return Ok(false);
+            }
+            if !run.ends_with_error() {
+                return Err(statuses::request_incomplete(
+                    "the method has failed after a step, without `Context::final_error`",
+                ));
+            }
         }
 
         // No later step has undone the effect, so a person may have to.

@@ -399,9 +399,9 @@ impl Run {
         self.provisional_errors(kind).find(|error| self.has_effect_besides(error.step))
     }
 
-    /// Returns whether a step has returned the error of its method, which the handler can pass on.
-    pub(super) fn has_step_error(&self) -> bool {
-        !self.errors.is_empty()
+    /// Returns whether the last step has returned the error of its method, which the handler can pass on.
+    pub(super) fn ends_with_error(&self) -> bool {
+        self.last_reached.is_some_and(|step| self.errors.contains_key(&step))
     }
 
     /// Returns whether the last step has returned an error that a retry would get again.

@@ -443,7 +443,7 @@ async fn a_rerun_method_does_not_record_an_outage_after_its_step() {
         if ctx.is_rerun() { Ok(()) } else { Err("the database is away".into()) }
     });
 
-    shop.client.rerun(ID).await.unwrap_err();
+    assert_eq!(shop.client.rerun(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
     shop.client.rerun(ID).await.unwrap();
 }
 
