@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use super::{cursor::Cursor, split};
 use crate::codec::{Codec, named};
 
-/// Returns `written` without the members that `message` lacks. `written` is the JSON of the value that was decoded from `message`.
+/// The defaults that are left out. Another one, such as a currency or a date, could be different at the next decoding.
+const EMPTY_VALUES: [&str; 7] = ["null", "false", "0", "0.0", r#""""#, "[]", "{}"];
+
+/// Returns `written` without the empty members that `message` lacks. `written` is the JSON of the value that was decoded from `message`.
 ///
 /// The result can have another value, for example if `message` uses an alias. Returns `None` for bincode, which has all fields.
 pub(crate) fn keep_sent_members(written: &str, message: &[u8]) -> Option<String> {
@@ -55,10 +58,13 @@ fn write_sent(written: &str, sent: &str, out: &mut String) -> Option<()> {
             write_sent(first, sent_rest.take_value().unwrap_or_default(), out)?;
         } else {
             let value = written_rest.take_value().ok()?;
-            let Some(sent_value) = sent_members.get(first) else { continue };
+            let sent_value = sent_members.get(first).copied();
+            if sent_value.is_none() && EMPTY_VALUES.contains(&value) {
+                continue;
+            }
 
             out.extend([separator, first, ":"]);
-            write_sent(value, sent_value, out)?;
+            write_sent(value, sent_value.unwrap_or_default(), out)?;
         }
         separator = ",";
     }
@@ -72,14 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_the_written_form_of_each_member_that_was_sent() {
-        let written = r#"{"order":{"gift":false,"id":7,"lines":[{"note":"","sku":"a"},{"note":"}","sku":"b"}]},"fast":false}"#;
+    fn keeps_each_member_that_was_sent_or_is_not_empty() {
+        let written = r#"{"order":{"gift":false,"id":7,"lines":[{"note":"","sku":"a"},{"note":"}","sku":"b"}]},"fast":false,"tax":19}"#;
         let sent =
             r#" { "order": {"lines": [{"sku": "a"}, {"sku": "b", "note": "}"}], "id": "7", "other": null} }"#;
 
         assert_eq!(
             keep_sent_members(written, &[Codec::JSON_PREFIX, sent.as_bytes()].concat()).unwrap(),
-            r#"{"order":{"id":7,"lines":[{"sku":"a"},{"note":"}","sku":"b"}]}}"#
+            r#"{"order":{"id":7,"lines":[{"sku":"a"},{"note":"}","sku":"b"}]},"tax":19}"#
         );
     }
 }
