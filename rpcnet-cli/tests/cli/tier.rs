@@ -20,12 +20,15 @@ trait Checkout {
 
 #[rpc_trait]
 trait Shipping {
+    #[rpc(read)]
     async fn zones(&self) -> rpcnet::Result<()>;
+    #[rpc(read)]
     async fn quote(&self) -> Result<(), String>;
 }
 
 #[rpc_trait]
 trait Currency {
+    #[rpc(read)]
     async fn convert(&self) -> rpcnet::Result<()>;
 }
 

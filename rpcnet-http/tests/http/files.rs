@@ -22,7 +22,7 @@ pub(crate) trait Files {
     /// Returns an endless stream.
     async fn follow(&self) -> rpcnet::Result<Streaming<String>>;
     /// Waits at the gate.
-    #[rpc(timeout = "600s")]
+    #[rpc(idempotent, timeout = "600s")]
     async fn lock(&self, text: Option<String>) -> rpcnet::Result<()>;
     async fn convert(&self, seconds: u64) -> rpcnet::Result<()>;
     /// Returns the identity of the caller.

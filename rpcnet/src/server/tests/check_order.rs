@@ -28,6 +28,7 @@ trait Payments {
         Ok(cents + u32::from(request_id.is_nil()))
     }
 
+    #[rpc(read)]
     async fn export(&self, cents: u32) -> crate::Result<u32> {
         pending::<()>().await;
         Ok(cents)

@@ -175,13 +175,22 @@ async fn an_untyped_client_can_call_with_json() {
     let test_server = start_server().await;
     let channel = connect_with_codec(&test_server, Codec::Json).await.0;
     let json = |text: &str| [Codec::JSON_PREFIX, text.as_bytes()].concat();
-    for arguments in [r#"["hi"]"#, "[ \"hi\" ]\n", r#"{"other":[{}],"text":"hi"}"#] {
+    for arguments in [r#"["hi"]"#, "[ \"hi\" ]\n", r#"{"other":null,"text":"hi"}"#] {
         assert_eq!(channel.call("Bench/echo", json(arguments)).await.unwrap(), json(r#""hi""#));
     }
     assert_eq!(channel.call("Kinds/hello", json("{}")).await.unwrap(), json(r#""hello""#));
     let error = channel.call("Bench/refuse", json(r#"["no"]"#)).await.unwrap_err();
     assert_eq!(error.to_string(), r#"{"Refused":"no"}"#);
-    for wrong in ["", "[]", "\"hi\"", r#"["hi",1]"#, r#"["hi"]]"#, r#"["hi"#, r#"{"text":"a","text":"b"}"#] {
+    for wrong in [
+        "",
+        "[]",
+        "\"hi\"",
+        r#"["hi",1]"#,
+        r#"["hi"]]"#,
+        r#"["hi"#,
+        r#"{"text":"a","text":"b"}"#,
+        r#"{"other":[{}],"text":"hi"}"#,
+    ] {
         let error = channel.call("Bench/echo", json(wrong)).await.unwrap_err();
         assert_eq!((error.reason(), error.executed()), (Some(Reason::UndecodableArguments), Executed::No));
     }

@@ -188,9 +188,13 @@ async fn more_than_16_arguments_are_matched_by_name() {
     }
     report!(Long: a b c d e f g h i j k l m n o p q r);
     report!(Short: q b c d e f g h i j k l m n o p a);
-    let long = LongClient::new(InProcessChannel::new(ShortServer::new(Shop::default())).unwrap());
-    let list = long.list(17, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 1, 0).await.unwrap();
+    report!(Sorted: a b c d e f g h i j k l m n o p q);
+    let sorted = SortedClient::new(InProcessChannel::new(ShortServer::new(Shop::default())).unwrap());
+    let list = sorted.list(17, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 1).await.unwrap();
     assert_eq!(list, Vec::from_iter(1..=17));
+    let long = LongClient::new(InProcessChannel::new(ShortServer::new(Shop::default())).unwrap());
+    let error = long.list(17, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 1, 0).await.unwrap_err();
+    assert!(error.to_string().contains("unknown argument `r`"), "{error}");
     let short = ShortClient::new(InProcessChannel::new(LongServer::new(Shop::default())).unwrap());
     let error = short.list(1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17).await.unwrap_err();
     assert!(error.to_string().contains("missing argument `r`"), "{error}");

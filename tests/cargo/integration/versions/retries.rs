@@ -333,7 +333,6 @@ async fn optional_fields_wider_integers_and_new_variants_keep_a_retry_matching()
 async fn the_check_warns_of_each_accepted_change_of_a_type_that_breaks_a_retry() {
     messages! {
         struct WithDefault { count: u8, price: u8, #[serde(default)] gift: bool }
-        struct Removed { count: u8 }
         struct Reordered { price: u8, count: u8 }
         struct Renamed { #[serde(alias = "count")] amount: u8, price: u8, note: Option<String> }
         struct Optional { count: u8, price: Option<u8> }
@@ -341,7 +340,7 @@ async fn the_check_warns_of_each_accepted_change_of_a_type_that_breaks_a_retry()
     }
 
     assert!(!retry_matches(ORDER, WithDefault { count: 255, price: 2, gift: false }).await);
-    assert!(!retry_matches(ORDER, Removed { count: 255 }).await);
+    assert!(!retry_matches(WithDefault { count: 255, price: 2, gift: true }, ORDER).await);
     assert!(!retry_matches(ORDER, Reordered { price: 2, count: 255 }).await);
     assert!(!retry_matches(ORDER, Optional { count: 255, price: Some(2) }).await);
 
@@ -395,7 +394,7 @@ fn the_check_warns_only_of_the_arguments_of_keyed_methods() {
     let locations = Vec::from_iter(report.changes.iter().map(|change| &change.location));
     assert_eq!(locations, ["Shop/move_to arguments", "Shop/pay arguments", "Shop/place arguments.order"]);
     assert_eq!(
-        report.to_string().lines().nth(6).unwrap(),
+        report.to_string().lines().find(|line| line.contains("Shop/place")).unwrap(),
         "warning: Shop/place arguments.order: optional field `WithDefault.gift` added, so a retry of a keyed call from before the \
          deployment can get `RequestIdReused`; finish the open requests first, or add an `Option` or a new method instead"
     );
