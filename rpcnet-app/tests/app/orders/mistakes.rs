@@ -230,7 +230,7 @@ async fn a_step_that_a_timeout_or_a_transient_error_drops_still_asks_for_a_retry
     let mut shop = Shop::with_shared_store().await;
     shop.deploy(async |ctx, tiers| {
         let fee = tokio::time::timeout(SECOND / 2, charge(&ctx, &tiers, "fee", SLOW));
-        tokio::join!(charge(&ctx, &tiers, "card", DECLINED), fee).0
+        tokio::join!(charge(&ctx, &tiers, "card", DECLINED), fee).0.map_err(|error| ctx.final_error(error))
     })
     .await;
     shop.assert_incomplete(Code::Unavailable).await;

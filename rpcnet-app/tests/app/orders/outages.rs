@@ -110,7 +110,7 @@ async fn a_retry_continues_after_the_untyped_error_of_an_idempotent_step() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_typed_error_is_final_and_so_is_an_error_with_a_refund() {
+async fn a_typed_error_is_final_and_so_is_a_marked_error_after_a_refund() {
     for is_typed in [true, false] {
         let mut shop = Shop::with_shared_store().await;
         shop.deploy(move |ctx, tiers| async move {
@@ -120,7 +120,7 @@ async fn a_typed_error_is_final_and_so_is_an_error_with_a_refund() {
             } else if let Err(error) = ctx.step("ship", |_| tiers.set_shipped()).await {
                 charge(&ctx, &tiers, "refund", 6).await?;
                 assert!(ctx.is_rerun(), "the first run crashes after the refund");
-                return Err(error.into());
+                return Err(ctx.final_error(error.into()));
             }
             Ok(5)
         })
