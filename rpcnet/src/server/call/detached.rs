@@ -251,18 +251,17 @@ impl DetachedCall {
     async fn run(mut self, mut sender: oneshot::Sender<Result<Response, Status>>) {
         let Self { future, route, admission, server } = &mut self;
         let mut call = poll_fn(|cx| poll_or_catch_panic(&route.name, || future.as_mut().poll(cx)));
-        let stopped = async { server.as_mut()?.changed().await.err() };
-        let count_if_abandoned = async {
-            sender.closed().await;
-            let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
-            pending::<()>().await;
-        };
 
+        // With a variable for each future, the task would have room for it twice.
         let result = tokio::select! {
             biased;
-            Some(_) = stopped => return,
+            Some(_) = async { server.as_mut()?.changed().await.err() } => return,
             result = &mut call => result,
-            () = count_if_abandoned => return,
+            () = async {
+                sender.closed().await;
+                let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
+                pending().await
+            } => return,
         };
 
         // The permits of the call are free before its client can send the next one.
