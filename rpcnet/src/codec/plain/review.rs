@@ -427,7 +427,12 @@ impl Review<'_, '_> {
         let mut effect = self.probes.run(Probe::Repeat, key, part)?;
 
         // A flattened map can have read the copy, after a flattened `Option` has discarded the member.
-        if effect.changes_value && effect.duplicate.is_none() && self.pass.failures.count > 0 {
+        let is_copy_read = effect.changes_value && effect.duplicate.is_none() && self.pass.failures.count > 0;
+        // A flattened enum reads only the first member with the name of a variant, such as an alias.
+        let may_be_variant = !effect.changes_value
+            && part.is_some_and(|part| self.decoded.parts[part].kind == PartKind::Flattened);
+
+        if is_copy_read || may_be_variant {
             effect = self.probes.run(POISON, self.received.end(key), part)?;
         }
         Ok((effect.changes_value, effect.duplicate))
