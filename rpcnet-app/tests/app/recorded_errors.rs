@@ -275,6 +275,22 @@ async fn a_rerun_gets_the_receipt_of_a_nested_charge_that_has_timed_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rerun_in_a_new_process_does_not_repeat_a_charge_whose_record_has_expired() {
+    let shop = TestShop::start(Path::Cluster).await;
+    let _bank = shop.start_bank().await;
+    let first_sent_at = tokio::time::Instant::now().into_std();
+    shop.call("rerun_order").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+
+    let process = shop.cluster.app("new").start(|settings| Box::pin(settings.join())).await.unwrap();
+    let till = Till { cards: CardsClient::new(process.client()), runs: Arc::clone(&shop.runs) };
+    let checkout = CheckoutClient::in_process(till).with(CallOptions::new().first_sent_at(first_sent_at));
+
+    let error = checkout.rerun_order(ID).await.unwrap_err();
+    assert_eq!((error.executed(), shop.counts()), (Executed::Unknown, (2, 1)), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_retry_of_a_rerun_method_runs_after_no_worker() {
     for path in PATHS {
         for method in ["rerun_order", "typed_rerun_order"] {

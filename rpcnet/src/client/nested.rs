@@ -5,7 +5,7 @@ use std::{future::poll_fn, pin::pin};
 use super::invoker::CallInvoker;
 use crate::{
     base::Status,
-    call::{Request, Response, missing_results::AwaitedResult, nested_outcome::Attempts},
+    call::{Context, Request, Response, missing_results::AwaitedResult, nested_outcome::Attempts},
     telemetry::span::Destination,
 };
 
@@ -54,4 +54,21 @@ pub(super) fn await_result(invoker: &impl CallInvoker, request: &Request) -> Opt
         Destination::Server(address) => Some(address),
         Destination::Cluster | Destination::Unknown => None,
     })
+}
+
+/// Marks a keyed call as a retry if its handler runs a request again that is older than the window.
+///
+/// Another process may have sent the call, and its server may have forgotten it. Without the mark, it would run twice. A younger request
+/// gets no mark, because a server that has just started would refuse its call although no run has sent it.
+pub(super) fn mark_call_of_old_rerun(request: &mut Request) {
+    let Some(handler) = Context::current_if_keyed().filter(Context::is_rerun) else { return };
+    let Some((retry, window)) = handler.retry().zip(handler.running_request().and_then(|run| run.window()))
+    else {
+        return;
+    };
+
+    let age = tokio::time::Instant::now().into_std().saturating_duration_since(retry.first_attempt_at);
+    if age > window && request.options.get_first_sent_at().is_none() {
+        request.options = std::mem::take(&mut request.options).first_sent_at(retry.first_attempt_at);
+    }
 }

@@ -77,5 +77,6 @@ fn without_result(route: &Route, is_step: bool, cause: &str, error: &Response) -
 
     // After `OutcomeUnknown`, a step waits for an operator.
     let reason = if is_step { Reason::StepIncomplete } else { Reason::OutcomeUnknown };
-    status(Code::Unavailable, reason, "retry with the same request id").with_retry_after(RERUN_DELAY)
+    status(Code::Unavailable, reason, "a retry with the same request id runs the method again")
+        .with_retry_after(RERUN_DELAY)
 }
