@@ -52,9 +52,12 @@ fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     report.unchecked.retain(|location| !allowed.contains(&location));
     output::lines("", Tone::Plain, &report.to_string());
 
-    if let Some(location) = report.unchecked.first() {
+    if !report.unchecked.is_empty() {
+        let options = String::from_iter(
+            report.unchecked.iter().map(|location| format!(" --allow-unchecked '{location}'")),
+        );
         let advice = format!(
-            "the check fails for a type that is not checked; if you review its changes yourself, pass --allow-unchecked '{location}'"
+            "the check fails for a type that is not checked; if you review its changes yourself, pass{options}"
         );
         output::lines("", Tone::Plain, &advice);
     }

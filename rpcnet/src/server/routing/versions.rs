@@ -169,7 +169,7 @@ pub(crate) fn undecodable_arguments(
         return incompatible_method(
             Some(method),
             Executed::No,
-            &format!("{error}; {}", Sentence::UnknownField),
+            &format!("{error}; {}, so upgrade the end that is older", Sentence::UnknownField),
         );
     }
     if ![0, method.fingerprint].contains(&fingerprint) {
