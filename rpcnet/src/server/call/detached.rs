@@ -248,25 +248,30 @@ impl DetachedCall {
         receiver
     }
 
-    async fn run(mut self, mut sender: oneshot::Sender<Result<Response, Status>>) {
-        let Self { future, route, admission, server } = &mut self;
-        let mut call = poll_fn(|cx| poll_or_catch_panic(&route.name, || future.as_mut().poll(cx)));
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the future of an `async fn` would have room for each argument twice"
+    )]
+    fn run(mut self, mut sender: oneshot::Sender<Result<Response, Status>>) -> impl Future<Output = ()> {
+        async move {
+            let Self { future, route, admission, server } = &mut self;
+            let mut call = poll_fn(|cx| poll_or_catch_panic(&route.name, || future.as_mut().poll(cx)));
 
-        // With a variable for each future, the task would have room for it twice.
-        let result = tokio::select! {
-            biased;
-            Some(_) = async { server.as_mut()?.changed().await.err() } => return,
-            result = &mut call => result,
-            () = async {
-                sender.closed().await;
-                let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
-                pending().await
-            } => return,
-        };
+            let result = tokio::select! {
+                biased;
+                Some(_) = async { server.as_mut()?.changed().await.err() } => return,
+                result = &mut call => result,
+                () = async {
+                    sender.closed().await;
+                    let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
+                    pending::<()>().await;
+                } => return,
+            };
 
-        // The permits of the call are free before its client can send the next one.
-        drop(self.future);
-        drop(sender.send(result));
+            // The permits of the call are free before its client can send the next one.
+            drop(self.future);
+            drop(sender.send(result));
+        }
     }
 }
 
