@@ -205,7 +205,7 @@ async fn start_worker(cluster: &TestCluster, books: &Books) -> TestApp {
 }
 
 /// Checks both ways in which a caller gives up, and that the caller does not wait for the handler.
-async fn assert_completes(bank: &BankClient<impl CallInvoker + Clone>, books: &Books) {
+async fn assert_completes(bank: &BankClient<impl CallInvoker>, books: &Books) {
     let start = Instant::now();
     let error = bank.transfer(15).await.unwrap_err();
     assert_eq!((error.reason(), error.executed()), (Some(Reason::DeadlineExceeded), Executed::Unknown));
