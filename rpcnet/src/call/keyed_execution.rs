@@ -1,6 +1,6 @@
 //! The view that a context has of its keyed request.
 
-use std::{any::Any, fmt, time::Duration};
+use std::{any::Any, fmt};
 
 use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
@@ -12,9 +12,6 @@ use crate::base::Status;
 pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Returns whether the request may have run before.
     fn is_rerun(&self) -> bool;
-
-    /// Returns the time for which this server keeps a record in its memory.
-    fn window(&self) -> Option<Duration>;
 
     /// Returns whether a repeated call waits for the result.
     fn has_attached_calls(&self) -> bool;

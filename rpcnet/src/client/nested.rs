@@ -1,6 +1,6 @@
 //! Reports the calls of a keyed handler to its context.
 
-use std::{future::poll_fn, pin::pin};
+use std::{future::poll_fn, pin::pin, time::Duration};
 
 use super::invoker::CallInvoker;
 use crate::{
@@ -9,6 +9,10 @@ use crate::{
     telemetry::span::Destination,
 };
 
+/// The age up to which the calls of a rerun get no mark. It is the default window. With a lower one, a server that has started after a
+/// short outage would refuse a call that no run has sent.
+const UNMARKED_AGE_MAX: Duration = Duration::from_secs(5 * 60);
+
 /// A call without a generated client. If a keyed handler makes it, the handler's context gets its outcome.
 #[derive(Debug)]
 pub struct UntypedCall(Option<Box<AwaitedResult>>);
@@ -16,7 +20,8 @@ pub struct UntypedCall(Option<Box<AwaitedResult>>);
 impl UntypedCall {
     /// Starts a call that `invoker` is about to send.
     #[inline]
-    pub fn start(invoker: &impl CallInvoker, request: &Request) -> Self {
+    pub fn start(invoker: &impl CallInvoker, request: &mut Request) -> Self {
+        mark_call_of_old_rerun(request);
         Self(await_result(invoker, request))
     }
 
@@ -56,19 +61,18 @@ pub(super) fn await_result(invoker: &impl CallInvoker, request: &Request) -> Opt
     })
 }
 
-/// Marks a keyed call as a retry if its handler runs a request again that is older than the window.
+/// Marks a keyed call as a retry if its handler runs an old request again.
 ///
-/// Another process may have sent the call, and its server may have forgotten it. Without the mark, it would run twice. A younger request
-/// gets no mark, because a server that has just started would refuse its call although no run has sent it.
+/// Another process may have sent the call, and its server may have forgotten it. Without the mark, it would run twice.
 pub(super) fn mark_call_of_old_rerun(request: &mut Request) {
-    let Some(handler) = Context::current_if_keyed().filter(Context::is_rerun) else { return };
-    let Some((retry, window)) = handler.retry().zip(handler.running_request().and_then(|run| run.window()))
-    else {
+    if request.request_id.is_none() || request.options.get_first_sent_at().is_some() {
         return;
-    };
+    }
+    let rerun = Context::current_if_keyed().filter(Context::is_rerun);
+    let Some(retry) = rerun.and_then(|handler| handler.retry()) else { return };
 
     let age = tokio::time::Instant::now().into_std().saturating_duration_since(retry.first_attempt_at);
-    if age > window && request.options.get_first_sent_at().is_none() {
+    if age > UNMARKED_AGE_MAX || retry.is_older_than_clock {
         request.options = std::mem::take(&mut request.options).first_sent_at(retry.first_attempt_at);
     }
 }

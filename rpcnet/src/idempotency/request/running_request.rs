@@ -5,7 +5,6 @@ use std::{
     pin::Pin,
     sync::{Arc, Weak},
     task::{Context, Poll},
-    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -39,10 +38,6 @@ pub(crate) struct RunningRequest {
 impl KeyedExecution for RunningRequest {
     fn is_rerun(&self) -> bool {
         self.is_rerun
-    }
-
-    fn window(&self) -> Option<Duration> {
-        Some(self.records.upgrade()?.limits.window)
     }
 
     fn has_attached_calls(&self) -> bool {

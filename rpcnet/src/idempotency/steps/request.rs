@@ -254,10 +254,6 @@ impl KeyedExecution for RequestWithSteps {
         self.request.is_rerun
     }
 
-    fn window(&self) -> Option<std::time::Duration> {
-        self.request.window()
-    }
-
     fn has_attached_calls(&self) -> bool {
         self.request.has_attached_calls()
     }
