@@ -196,7 +196,11 @@ impl AbandonedWrite {
     /// Returns an error when the write has run for too long.
     fn poll_time_max(&mut self, cx: &mut TaskContext<'_>) -> Poll<Status> {
         let Some(limit) = self.time_max else { return Poll::Pending };
-        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+
+        // A timer is never ready in a task whose handler uses up its budget at each poll.
+        if self.since.elapsed() < limit {
+            ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+        }
 
         self.route.errors.handle_endless_write(limit);
         Poll::Ready(Status::new(Reason::DeadlineExceeded, Executed::Unknown, "the write was aborted"))
