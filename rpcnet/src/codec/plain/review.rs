@@ -309,7 +309,11 @@ impl Review<'_, '_> {
                 let can_be_lost =
                     if field.is_some() { self.pass.failures.count > 0 } else { !received.is_empty(value) };
                 if written_key.is_none() && written.kind == PartKind::Flattened && can_be_lost {
-                    let names = *written_names.get_or_insert_with(|| decoded.signature(part));
+                    let names = *written_names.get_or_insert_with(|| {
+                        // The alias of a variant is read only if no other variant comes before it.
+                        let sent = received.members(object).map(|(key, _)| received.nodes[key].content);
+                        sent.fold(decoded.signature(part), u64::wrapping_add)
+                    });
                     self.check_member(key, hash((site, names)), Some(part))?;
                 }
             }

@@ -188,6 +188,19 @@ fn the_attributes_of_serde_cause_no_rejection() {
 }
 
 #[test]
+fn the_alias_of_a_flattened_variant_is_accepted_unless_another_variant_is_read() {
+    #[derive(Serialize, Deserialize)]
+    enum Discount {
+        #[serde(alias = "Percent")]
+        Rate(u8),
+        Coupon(u8),
+    }
+
+    assert_eq!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, {"Rate": 2}])), Ok(()));
+    assert!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, {"Coupon": 2, "Percent": 3}])).is_err());
+}
+
+#[test]
 fn maps_and_json_values_accept_all_names() {
     #[derive(Serialize, Deserialize)]
     struct Event {
