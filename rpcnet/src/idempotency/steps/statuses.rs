@@ -94,7 +94,8 @@ pub(super) fn refused_call(message: &'static str) -> Status {
 /// The error for a step that each run would drop again, because step `finished` always gets the same result.
 pub(super) fn dropped_by_error(name: &str, finished: &str) -> Status {
     let problem = format!(
-        "was dropped after the result of step {finished:?}, as by `try_join!`; use `join!`, which awaits each step"
+        "was dropped after the result of step {finished:?}, as by `try_join!`; use `join!`, which awaits each step, \
+         and return a refusal through `Context::final_error`"
     );
     step_failed(name, &problem)
 }
