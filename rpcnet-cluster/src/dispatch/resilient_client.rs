@@ -342,8 +342,8 @@ impl ResilientClient {
     /// See [`CallError`]. [`FailedAttempts::from_status`](crate::FailedAttempts::from_status) returns the attempts of a
     /// failed call.
     pub async fn call(&self, name: &str, payload: impl Into<Bytes>) -> Result<Bytes, CallError> {
-        let mut request = Request::untyped(name, payload, self.options.clone());
-        let response = UntypedCall::start(self, &mut request).run(|| self.invoke(request)).await?;
+        let request = Request::untyped(name, payload, self.options.clone());
+        let response = UntypedCall::start(self, &request).run(|| self.invoke(request)).await?;
         response.into_result()
     }
 
@@ -363,9 +363,9 @@ impl ResilientClient {
         name: &str,
         payload: impl Into<Bytes>,
     ) -> (Result<Bytes, CallError>, CallReport) {
-        let mut request = Request::untyped(name, payload, self.options.clone());
+        let request = Request::untyped(name, payload, self.options.clone());
         let (outcome, report) =
-            UntypedCall::start(self, &mut request).run_with(|| self.run_with_report(request)).await;
+            UntypedCall::start(self, &request).run_with(|| self.run_with_report(request)).await;
         let result = outcome.map_err(CallError::from).and_then(Response::into_result);
         (result, report)
     }

@@ -20,8 +20,7 @@ pub struct UntypedCall(Option<Box<AwaitedResult>>);
 impl UntypedCall {
     /// Starts a call that `invoker` is about to send.
     #[inline]
-    pub fn start(invoker: &impl CallInvoker, request: &mut Request) -> Self {
-        mark_call_of_old_rerun(request);
+    pub fn start(invoker: &impl CallInvoker, request: &Request) -> Self {
         Self(await_result(invoker, request))
     }
 
