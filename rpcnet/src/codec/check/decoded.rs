@@ -260,6 +260,11 @@ impl Unpaired {
         self.take(content::text(name.as_bytes()))
     }
 
+    /// Returns whether each part was paired.
+    pub(in crate::codec) fn is_empty(&self) -> bool {
+        self.0.iter().all(|(_, part)| *part == TAKEN)
+    }
+
     /// Returns whether a part with this content was paired.
     pub(in crate::codec) fn was_taken(&self, content: u64) -> bool {
         self.0.binary_search(&(content, TAKEN)).is_ok()

@@ -289,6 +289,8 @@ impl Review<'_, '_> {
         // A map can write a key in another way.
         let is_map = written.kind == PartKind::Map && decoded.fields(part).nth(1).is_none();
         let mut written_names = None;
+        // A member can be the alias of a flattened variant only if the message lacks a name that the value writes.
+        let may_be_variant = written.kind == PartKind::Flattened && !unpaired.is_empty();
 
         for ((key, value), mut written_key) in received.members(object).zip(keys) {
             let name = received.nodes[key].content;
@@ -300,8 +302,8 @@ impl Review<'_, '_> {
             let step = || if is_field { Step::Field(name) } else { Step::Any };
 
             if written_key.is_none() {
-                let site = hash((written.identity, step()));
-                let field = self.check_member(key, site, Some(part))?.filter(|_| is_field);
+                let site = hash((written.identity, step(), may_be_variant));
+                let field = self.check_member(key, site, Some(part), may_be_variant)?.filter(|_| is_field);
                 written_key = field.and_then(|field| unpaired.take_field(field));
 
                 // Only the written names show the variant of a flattened enum. All objects have the same fields unless serde has
@@ -314,7 +316,7 @@ impl Review<'_, '_> {
                         let sent = received.members(object).map(|(key, _)| received.nodes[key].content);
                         sent.fold(decoded.signature(part), u64::wrapping_add)
                     });
-                    self.check_member(key, hash((site, names)), Some(part))?;
+                    self.check_member(key, hash((site, names)), Some(part), may_be_variant)?;
                 }
             }
             if !is_field {
@@ -375,7 +377,7 @@ impl Review<'_, '_> {
         let variant = if tags == 0 { names } else { tags };
         for (key, value) in members {
             let step = || if is_map { Step::Any } else { Step::Field(received.nodes[key].content) };
-            self.check_member(key, hash((site.id, variant, step())), None)?;
+            self.check_member(key, hash((site.id, variant, step())), None, false)?;
 
             // The name of a field stays text, because a struct accepts no list as a key.
             let outer = (site, tags);
@@ -390,7 +392,13 @@ impl Review<'_, '_> {
     }
 
     /// Returns an error if the types ignore a member that `part` lacks. Returns the name of its field if it is an alias.
-    fn check_member(&mut self, key: usize, site: u64, part: Option<usize>) -> Result<Option<&'static str>> {
+    fn check_member(
+        &mut self,
+        key: usize,
+        site: u64,
+        part: Option<usize>,
+        may_be_variant: bool,
+    ) -> Result<Option<&'static str>> {
         let value = self.received.end(key);
         let is_checked = match self.purpose {
             Purpose::Sites(_) => false,
@@ -405,7 +413,7 @@ impl Review<'_, '_> {
             _ => match self.answers.get(&hash((Question::Read, site))) {
                 Some(answer) => *answer,
                 None => {
-                    let answer = self.is_read(key, part)?;
+                    let answer = self.is_read(key, part, may_be_variant)?;
                     *self.answers.entry(hash((Question::Read, site))).or_insert(answer)
                 }
             },
@@ -427,16 +435,20 @@ impl Review<'_, '_> {
     }
 
     /// Returns whether the value contains a member, and the name of its field if an error shows it.
-    fn is_read(&mut self, key: usize, part: Option<usize>) -> Result<(bool, Option<&'static str>)> {
+    fn is_read(
+        &mut self,
+        key: usize,
+        part: Option<usize>,
+        may_be_variant: bool,
+    ) -> Result<(bool, Option<&'static str>)> {
         let mut effect = self.probes.run(Probe::Repeat, key, part)?;
 
         // A flattened map can have read the copy, after a flattened `Option` has discarded the member.
         let is_copy_read = effect.changes_value && effect.duplicate.is_none() && self.pass.failures.count > 0;
         // A flattened enum reads only the first member with the name of a variant, such as an alias.
-        let may_be_variant = !effect.changes_value
-            && part.is_some_and(|part| self.decoded.parts[part].kind == PartKind::Flattened);
+        let is_copy_ignored = may_be_variant && !effect.changes_value;
 
-        if is_copy_read || may_be_variant {
+        if is_copy_read || is_copy_ignored {
             effect = self.probes.run(POISON, self.received.end(key), part)?;
         }
         Ok((effect.changes_value, effect.duplicate))

@@ -197,7 +197,9 @@ fn the_alias_of_a_flattened_variant_is_accepted_unless_another_variant_is_read()
     }
 
     assert_eq!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, {"Rate": 2}])), Ok(()));
-    assert!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, {"Coupon": 2, "Percent": 3}])).is_err());
+    for two_variants in [json!({"Coupon": 2, "Percent": 3}), json!({"Percent": 3, "Rate": 2})] {
+        assert!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, two_variants])).is_err());
+    }
 }
 
 #[test]
