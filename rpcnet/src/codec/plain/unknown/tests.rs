@@ -197,8 +197,13 @@ fn the_alias_of_a_flattened_variant_is_accepted_unless_another_variant_is_read()
     }
 
     assert_eq!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, {"Rate": 2}])), Ok(()));
+
+    let layout = Layout::new("Orders/place", MessageType::of::<Vec<Flat<Discount>>>(), None);
     for two_variants in [json!({"Coupon": 2, "Percent": 3}), json!({"Percent": 3, "Rate": 2})] {
-        assert!(read::<Vec<Flat<Discount>>>(&json!([{"Percent": 1}, two_variants])).is_err());
+        let message = Codec::Named.encode(&json!([{"Percent": 1}, two_variants])).unwrap();
+        assert!(
+            layout.check_fields(&message).is_err_and(|error| error.to_string().contains("`[1].Percent`"))
+        );
     }
 }
 
