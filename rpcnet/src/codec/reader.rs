@@ -30,7 +30,7 @@ pub(super) fn value_of<T: DeserializeOwned>(
     Ok(value.expect("a decoding succeeds only if it has read a value"))
 }
 
-/// How much of its message a type has used.
+/// The parts of a message that its type has not used.
 pub(super) struct Coverage {
     /// False if it has skipped a value, or serde has copied one into a buffer, of which the type can ignore any part.
     pub(super) is_complete: bool,

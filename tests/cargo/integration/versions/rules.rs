@@ -49,12 +49,11 @@ fn predict(old: &Schema, new: &Schema, method: &str) -> [Effect; 2] {
         .iter()
         .fold([Works; 2], |[old, new], change| [old.max(change.old_clients), new.max(change.new_clients)]);
 
-    // The clients can stop sending an optional field first.
+    // The clients can stop sending an optional field first. With `deny_unknown_fields`, as in `Strict`, the change stays breaking.
     let removes_optional =
         worst[1] == Works && report.changes.iter().all(|change| change.description.starts_with("optional"));
-    if !removes_optional {
-        assert_eq!(report.is_breaking(), worst[0] == AllFail, "{report}");
-    }
+    let is_warning = removes_optional && method != "/get" && !report.to_string().contains("`Strict.");
+    assert_eq!(report.is_breaking(), worst[0] == AllFail && !is_warning, "{report}");
     worst.map(|effect| if effect == Ignored { Works } else { effect })
 }
 
