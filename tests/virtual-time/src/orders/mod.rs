@@ -1,10 +1,19 @@
-//! A shop whose checkout charges and ships in steps. Each order must have exactly one charge, and each charge one order.
-//! Each step must get its own result, also if another step makes an equal call.
+//! A shop whose durable checkout charges and ships in steps, and whose customers never retry.
 //!
-//! The program `resilience` runs it in virtual time, and `faults` as real processes with PostgreSQL and with Redis.
+//! Each order belongs to a [`Case`], which selects a changed or careless part of the handler. The [`Operator`] helps the orders that wait,
+//! and the [`History`] judges all of them. The program `resilience` runs the shop in virtual time, and `faults` as real processes.
 
-pub mod customer;
-pub mod durable;
-mod rows;
-mod sellers;
-pub mod services;
+mod checkout;
+mod history;
+mod operator;
+mod order;
+mod services;
+pub mod verdict;
+
+pub use self::{
+    checkout::{Release, place_once},
+    history::{Effect, Entry, Event, History, Row},
+    operator::Operator,
+    order::{CUSTOMERS, Case, Order, PlacedOrder, Version},
+    services::{CHECKOUT, Database, PAYMENT, SHIPPING, ShopError, TIERS, wire},
+};

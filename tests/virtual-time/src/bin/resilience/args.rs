@@ -14,7 +14,7 @@ pub(crate) struct Args {
     /// The seed of the load and the faults. `load` runs five seeds from this one on
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Run `durable-orders`, `no-harm` or its part `orders` or `carts` with the seeds from A to below B, instead of 100 seeds from --seed on
+    /// Run `durable-orders`, `no-harm` or its part `carts` with the seeds from A to below B, instead of 100 seeds from --seed on
     #[arg(long, value_name = "A..B", value_parser = parse_seeds, conflicts_with = "seed")]
     pub(crate) seeds: Option<Range<u64>>,
 }

@@ -1,7 +1,7 @@
 //! Measures calls under failure in virtual time:
 //! `cargo run --release -p rpcnet-simulators --bin resilience -- --scenario kill [--seed 7]`. Runs all scenarios if none is selected.
 //!
-//! `--scenario no-harm --seeds 0..2000` runs that scenario with a range of seeds. `--scenario orders` then runs only its shops.
+//! `--scenario no-harm --seeds 0..2000` runs that scenario with a range of seeds.
 //!
 //! The nodes run the real agents, servers and clients. Only the network, the clock and the duration of the handlers are
 //! simulated. Most scenarios start a [`LoadTestCluster`], and send calls with a [`LoadGenerator`] while a fault occurs.
@@ -16,7 +16,6 @@ mod durable;
 mod exactly_once;
 mod load;
 mod no_harm;
-mod orders;
 mod scenario;
 mod scenarios;
 mod shop;
@@ -38,9 +37,8 @@ use self::{
 /// The name and the description of a scenario that takes `--seeds`, and its function.
 type Sweep = (&'static str, &'static str, fn(Range<u64>) -> Report);
 
-const SWEEPS: [Sweep; 4] = [
+const SWEEPS: [Sweep; 3] = [
     (no_harm::SCENARIO.name, no_harm::SCENARIO.description, no_harm::run_seeds),
-    (orders::NAME, "the shops of `no-harm`", orders::run_seeds),
     (carts::NAME, "the routed methods of `no-harm`", carts::run_seeds),
     (durable::ORDERS.name, durable::ORDERS.description, durable::run_seeds),
 ];
@@ -89,7 +87,7 @@ mod tests {
 
     #[test]
     fn scenarios_in_the_documents_exist() {
-        let mut names = vec![orders::NAME, carts::NAME];
+        let mut names = vec![carts::NAME];
         names.extend(SCENARIOS.iter().map(|scenario| scenario.name));
         names.extend(gossip::SCENARIOS.iter().map(|(name, _)| *name));
 

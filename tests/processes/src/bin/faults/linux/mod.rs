@@ -58,10 +58,8 @@ type ProcessScenarioFuture = Pin<Box<dyn Future<Output = Result<Report, String>>
 const PROCESS_SCENARIOS: &[ProcessScenario] = &[
     black_hole::SCENARIO,
     deployments::SCENARIO,
-    orders::durable::SCENARIO,
+    orders::SCENARIO,
     kill::SCENARIO,
-    orders::WITH_POSTGRES,
-    orders::WITH_REDIS,
     overload::SCENARIO,
     restart::SCENARIO,
     rolling::SCENARIO,

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use rpcnet_simulators::orders::{
-    durable::checkout::Release,
-    services::{CHECKOUT, PAYMENT, TIERS},
-};
+use rpcnet_simulators::orders::{CHECKOUT, PAYMENT, TIERS, Version};
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Two windows that an outage can exceed, and one that covers each outage.
-const WINDOWS: [Duration; 3] = [Duration::from_secs(5 * 60), HOUR, DAY.saturating_mul(2)];
+/// The default window of a store.
+const DAY: Duration = HOUR.saturating_mul(24);
+/// A window that a cheap outage can exceed.
+pub(super) const SHORT_WINDOW: Duration = MINUTE.saturating_mul(5);
+/// The longest outage after which the default window must suffice.
+pub(super) const LONG_OUTAGE: Duration = HOUR.saturating_mul(23);
 
 /// The orders start within this time.
 pub(super) const BUSY: Duration = Duration::from_millis(400);
@@ -24,8 +24,10 @@ pub(super) struct Plan {
     /// The window of all stores.
     pub(super) window: Duration,
     has_one_store: bool,
-    pub(super) first_release: Release,
+    pub(super) has_gossip: bool,
     pub(super) outage: Outage,
+    /// The versions that all workers of checkout get after the faults, one after the other.
+    pub(super) deployments: [Version; 3],
 }
 
 /// A fault of all replicas at once.
@@ -41,13 +43,15 @@ pub(super) struct Outage {
 pub(super) enum Cause {
     /// The workers of this tier are killed.
     Down(usize),
+    /// All workers are killed.
+    AllDown,
     /// The store of this tier is stopped.
     StoreDown(usize),
-    /// The handlers of this tier reject each keyed call.
+    /// The handlers of this tier reject each write.
     Broken(usize),
-    /// The query of checkout fails, and its handler returns that error with `?`.
-    FailingQuery,
-    /// The first release of checkout panics, until a deployment mends it.
+    /// Each order stalls until the end of the outage.
+    Stall,
+    /// The first releases of checkout panic, until a deployment mends them.
     Bug,
 }
 
@@ -56,30 +60,41 @@ pub(super) fn draw_first_fault(random: &mut Rng) -> Duration {
     BUSY / 2 + BUSY.mul_f64(random.f64())
 }
 
+pub(super) fn draw_version(random: &mut Rng) -> Version {
+    if random.bool() { Version::Old } else { Version::New }
+}
+
 impl Plan {
     pub(super) fn draw(random: &mut Rng) -> Self {
-        let cause = match random.u8(..8) {
+        let cause = match random.u8(..9) {
             0..=2 => Cause::Down(random.usize(CHECKOUT..TIERS.len())),
             3 | 4 => Cause::StoreDown(random.usize(CHECKOUT..TIERS.len())),
             5 => Cause::Broken(random.usize(PAYMENT..TIERS.len())),
-            6 => Cause::FailingQuery,
-            _ => Cause::Bug,
+            6 => Cause::Stall,
+            7 => Cause::Bug,
+            _ => Cause::AllDown,
         };
 
-        // The processor time of a shop grows with its virtual time, so few shops have the longest outages.
+        // The processor time of a shop grows with the virtual time of its workers, so most long outages have none.
         let duration = match random.u8(..200) {
-            0 => DAY,
-            1 | 2 => HOUR + (DAY - HOUR).mul_f64(random.f64().powi(3)),
-            3..=62 => MINUTE + (HOUR - MINUTE).mul_f64(random.f64().powi(2)),
+            0..50 if cause == Cause::AllDown => 2 * DAY,
+            _ if cause == Cause::AllDown => LONG_OUTAGE,
+            0 => LONG_OUTAGE,
+            1 | 2 => HOUR + (LONG_OUTAGE - HOUR).mul_f64(random.f64().powi(3)),
+            3..=62 => MINUTE + (HOUR - MINUTE).mul_f64(random.f64().powi(3)),
             _ => MINUTE.mul_f64(random.f64()),
         };
 
+        let (first, second) =
+            if random.bool() { (Version::Old, Version::New) } else { (Version::New, Version::Old) };
         Self {
             latency: Duration::from_millis(random.u64(0..5)),
-            window: WINDOWS[random.usize(..WINDOWS.len())],
+            window: if random.u8(..3) == 0 { SHORT_WINDOW } else { DAY },
             has_one_store: random.bool(),
-            first_release: Release { version: random.u32(..6), has_bug: cause == Cause::Bug },
+            // Gossip would take most of the processor time of a longer outage.
+            has_gossip: duration < MINUTE / 4,
             outage: Outage { cause, delay: draw_first_fault(random), duration },
+            deployments: [first, second, Version::Mended],
         }
     }
 
@@ -87,15 +102,10 @@ impl Plan {
     ///
     /// With a static list, a call can reach a worker of another service. If that one stops, only a common store shows that it has not run.
     pub(super) fn store_of(&self, tier: usize) -> usize {
-        match (self.has_one_store, self.has_gossip()) {
+        match (self.has_one_store, self.has_gossip) {
             (true, _) => CHECKOUT,
             (false, true) => tier,
             (false, false) => tier.min(PAYMENT),
         }
-    }
-
-    /// Gossip would take most of the processor time of a longer outage.
-    pub(super) fn has_gossip(&self) -> bool {
-        self.outage.duration < MINUTE / 4
     }
 }

@@ -1,171 +1,157 @@
-//! One small shop per seed, with an outage and short faults of each worker. No customer sends an order twice.
+//! One small shop per seed, with an order of each case, an outage, and short faults and deployments of each worker.
 
 use std::{cell::RefCell, ops::Range, time::Duration};
 
 use fastrand::Rng;
 use futures_util::future::join_all;
+use rpcnet_cluster::ResilientClient;
 use rpcnet_simulators::orders::{
-    durable::{
-        checkout::{PlacedOrder, Release, place_once},
-        events::{Entry, Event},
-        history::{self, Verdict},
-    },
-    services::{CHECKOUT, TIERS},
+    CHECKOUT, Case, Event, History, Operator, Order, PAYMENT, PlacedOrder, Release, TIERS, place_once,
+    verdict::{self, End, Verdict},
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
-    lost_answer::{self, Faults, LostAnswer},
-    plan::{BUSY, Cause, HOUR, MINUTE, Outage, Plan, draw_first_fault},
+    plan::{BUSY, Cause, HOUR, LONG_OUTAGE, MINUTE, Outage, Plan, draw_first_fault, draw_version},
     shop::{Process, Shop},
 };
 use crate::{Metric, Report, Scenario, discard_logs, in_virtual_time, sweep};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "durable-orders",
-    description: "random shops finish each durable order without a retry of its customer",
+    description: "random shops finish each durable order through faults, changed handlers and rollbacks",
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }),
 };
 
 const SEEDS_DEFAULT: u64 = 50;
-const ORDERS: u32 = 12;
 
 /// The longest fault of a single worker. It exceeds the timeout of a call.
 const FAULT_MAX: Duration = Duration::from_secs(15);
-
-/// The time after the last fault in which the workers must finish all orders: two of the longest delays between runs.
-const RECOVERY: Duration = MINUTE.saturating_mul(2);
-
-/// The end of one shop.
-#[derive(Default)]
-struct Outcome {
-    /// Of the orders that need no operator.
-    verdicts: Vec<Verdict>,
-    /// Of the other orders.
-    lost_answers: Vec<LostAnswer>,
-    /// The number of orders that [`is_declined_before_a_begun_step`].
-    declined_early: usize,
-    outage: Duration,
-}
 
 /// Runs the seeds on all cores. A single seed also prints its faults and the log of checkout to standard error.
 pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
     let prints_events = seeds.end - seeds.start == 1;
     let run = |&seed: &u64| {
         let _no_logs = discard_logs();
-        in_virtual_time(seed, run_shop(seed, prints_events))
+        in_virtual_time(seed, Box::pin(run_shop(seed, prints_events)))
     };
-    let outcomes = sweep::run_on_all_cores(&Vec::from_iter(seeds), run);
+    let (verdicts, outages): (Vec<_>, Vec<_>) =
+        sweep::run_on_all_cores(&Vec::from_iter(seeds), run).into_iter().unzip();
+    let outages_from = |least| outages.iter().filter(|outage| **outage >= least).count();
 
-    let verdicts = Vec::from_iter(outcomes.iter().flat_map(|outcome| outcome.verdicts.clone()));
-    let lost_answers = Vec::from_iter(outcomes.iter().flat_map(|outcome| outcome.lost_answers.clone()));
-    let outages_from = |least| outcomes.iter().filter(|outcome| outcome.outage >= least).count();
-
-    let mut metrics = history::metrics(&verdicts);
+    let mut metrics = verdict::metrics(&verdicts.concat());
     metrics.extend([
-        Metric::informational(
-            "operator_orders",
-            "orders whose unanswered step has outlasted the window",
-            lost_answers.len(),
-        ),
-        Metric::informational(
-            "operator_effects",
-            "of these, with an effect of that step",
-            lost_answers.iter().filter(|lost| lost.has_effect).count(),
-        ),
-        Metric::informational(
-            "operator_declined_early",
-            "orders that a new release declines before a step that an earlier one began",
-            outcomes.iter().map(|outcome| outcome.declined_early).sum::<usize>(),
-        ),
         Metric::informational("outages_5_min", "outages of at least 5 min", outages_from(5 * MINUTE)),
         Metric::informational("outages_hour", "outages of at least an hour", outages_from(HOUR)),
-        Metric::informational("outages_day", "outages of a day", outages_from(24 * HOUR)),
+        Metric::informational("outages_day", "outages of at least 23 h", outages_from(LONG_OUTAGE)),
     ]);
     Report {
         setup: format!(
-            "{ORDERS} orders per shop; 3 tiers of 2 apps, which are killed, paused or deployed; one outage of a tier, a store, a query or a release, without gossip from 15 s on"
+            "{} orders per shop; 3 tiers of 2 apps, which are killed, paused, deployed or rolled back; one outage, without gossip from 15 s on",
+            Case::ALL.len()
         ),
         reference: "none published",
         metrics,
     }
 }
 
-async fn run_shop(seed: u64, prints_events: bool) -> Outcome {
+/// Returns the verdicts, and the duration of the outage.
+async fn run_shop(seed: u64, prints_events: bool) -> (Vec<Verdict>, Duration) {
     let mut random = Rng::with_seed(seed);
     let plan = Plan::draw(&mut random);
 
-    let mut shop = Shop::new(seed, plan.has_gossip());
+    let mut shop = Shop::new(seed, plan.has_gossip, plan.window);
     shop.cluster.network().set_latency(plan.latency);
-    shop.release.set(plan.first_release);
     shop.stores = std::array::from_fn(|tier| shop.stores[plan.store_of(tier)].clone());
-    shop.stores.iter().for_each(|store| store.set_window(plan.window));
-    let (workers, clients) = shop.open().await;
+    let has_bug = plan.outage.cause == Cause::Bug;
+    let (workers, clients) = shop.open(|| Release { version: draw_version(&mut random), has_bug }).await;
 
-    let run = Run { shop, outage_at: Instant::now() + plan.outage.delay, plan, faults: RefCell::default() };
-    let place = async |number, mut random: Rng| {
-        sleep(BUSY.mul_f64(random.f64())).await;
-        let patience = if random.u8(..4) == 0 { BUSY.mul_f64(random.f64()) } else { MINUTE };
-        place_once(&clients, number, patience).await
-    };
-    let orders = join_all((0..ORDERS).map(|number| place(number, random.fork())));
+    let mut operator = Operator::new(&clients[0]);
+    operator.overrides = random.bool();
+    // Waiting takes more processor time with gossip.
+    operator.retries = plan.has_gossip;
+
+    let outage_at = Instant::now() + plan.outage.delay;
+    let run = Run { shop, plan, outage_at, interruptions: RefCell::default() };
+    let orders = run.draw_orders(&mut random);
+
+    let placed = join_all(orders.iter().map(|order| run.place(&clients, *order, random.fork())));
     let workers = join_all(workers.into_iter().map(|worker| run.disturb(worker, random.fork())));
-    let (orders, workers, ()) = tokio::join!(orders, workers, run.inject_outage());
+    let cancels = cancel_some(&mut operator, &orders, random.fork());
+    let (placed, mut workers, (), ()) = tokio::join!(placed, workers, cancels, run.inject_outage());
 
-    for mut worker in workers {
-        run.complete_deployment(&mut worker).await;
+    let stalls_end = orders.iter().map(|order| order.stalls_until).max().unwrap_or_default();
+    sleep(stalls_end.saturating_sub(run.shop.now())).await;
+    for version in run.plan.deployments {
+        for worker in workers.iter_mut().filter(|worker| worker.tier == CHECKOUT) {
+            run.deploy(worker, Release { version, has_bug: false }).await;
+        }
+        operator.settle(version, &placed, async || run.shop.history()).await;
     }
-    let outcome = run.judge(seed, &orders).await;
 
+    let history = run.shop.history();
     if prints_events {
-        eprintln!("{:?}\n{:?}", run.plan, run.faults.borrow());
-        let history = run.shop.history();
-        (0..ORDERS).flat_map(|order| history.entries(order)).for_each(|entry| eprintln!("{entry:?}"));
+        eprintln!("{:?}\ninterruptions by tier: {:?}", run.plan, run.interruptions.borrow());
+        for PlacedOrder { order, result } in &placed {
+            eprintln!("{order:?}: {result:?}");
+            history.entries(order.number).iter().for_each(|entry| eprintln!("  {entry:?}"));
+        }
     }
-    outcome
+    let verdicts = placed.iter().map(|placed| run.judge(seed, placed, &history, &operator));
+    (verdicts.collect(), run.plan.outage.duration)
 }
 
-/// Returns whether the card is declined, and a release with the fraud check has begun that step but not the charge.
-///
-/// The journal then looks like that of a paid order whose new release adds a check before the charge. `final_error` must not end such one.
-fn is_declined_before_a_begun_step(entries: &[Entry], last_release: Release) -> bool {
-    let first = |is_wanted: fn(&Event) -> bool| entries.iter().position(|entry| is_wanted(&entry.event));
-    let Some(check) = first(|event| *event == Event::FraudChecked) else { return false };
-    let Some(charge) = first(|event| matches!(event, Event::CallStarted(_))) else { return false };
-
-    let is_in_later_run =
-        entries[check.min(charge)..charge].iter().any(|entry| entry.event == Event::RunStarted);
-    is_in_later_run && !last_release.checks_fraud() && first(|event| *event == Event::Declined).is_some()
+/// Cancels up to two orders while most orders run.
+async fn cancel_some(operator: &mut Operator, orders: &[Order], mut random: Rng) {
+    for _ in 0..random.u8(..3) {
+        sleep(draw_first_fault(&mut random)).await;
+        operator.cancel(orders[random.usize(..orders.len())]).await;
+    }
 }
 
 struct Run {
     shop: Shop,
     plan: Plan,
     outage_at: Instant,
-    faults: RefCell<Faults>,
+    /// For each tier, the times of its kills, pauses, aborted drains and stopped stores.
+    interruptions: RefCell<[Vec<Range<Duration>>; TIERS.len()]>,
 }
 
 impl Run {
-    fn outage_ends_at(&self) -> Instant {
-        self.outage_at + self.plan.outage.duration
+    fn draw_orders(&self, random: &mut Rng) -> Vec<Order> {
+        let Outage { cause, delay, duration } = self.plan.outage;
+        let now = self.shop.now();
+
+        let mut cases = Case::ALL;
+        random.shuffle(&mut cases);
+
+        let draw = |(number, case)| {
+            let order = Order::draw(number, case, now + BUSY.mul_f64(random.f64()), random);
+            if cause == Cause::Stall {
+                Order { stalls_until: now + delay + duration, ..order }
+            } else {
+                order
+            }
+        };
+        (0..).zip(cases).map(draw).collect()
     }
 
-    /// Injects the outage, except for the kills of [`Cause::Down`].
+    async fn place(&self, clients: &[ResilientClient], order: Order, mut random: Rng) -> PlacedOrder {
+        sleep(order.placed_at.saturating_sub(self.shop.now())).await;
+
+        let patience = if random.u8(..4) == 0 { BUSY.mul_f64(random.f64()) } else { MINUTE };
+        place_once(clients, order, patience).await
+    }
+
+    /// Injects the outage, unless it needs kills or deployments.
     async fn inject_outage(&self) {
         let (shop, Outage { cause, duration, .. }) = (&self.shop, self.plan.outage);
         sleep_until(self.outage_at).await;
 
-        self.faults.borrow_mut().outage = shop.now()..shop.now() + duration;
-        if let Cause::Down(tier) | Cause::Broken(tier) = cause {
-            self.faults.borrow_mut().failing_tier = Some(tier);
-        }
-
         match cause {
-            Cause::Down(_) => {}
             Cause::StoreDown(tier) => {
-                let tiers =
-                    (0..TIERS.len()).filter(|other| self.plan.store_of(*other) == self.plan.store_of(tier));
-                for tier in tiers {
+                let store = self.plan.store_of(tier);
+                for tier in (0..TIERS.len()).filter(|tier| self.plan.store_of(*tier) == store) {
                     self.note_interruption(tier, Duration::ZERO);
                 }
                 shop.stores[tier].stop();
@@ -173,19 +159,11 @@ impl Run {
                 shop.stores[tier].start();
             }
             Cause::Broken(tier) => {
-                shop.set_broken(tier, true);
+                *shop.books.broken_tier.lock() = Some(tier);
                 sleep(duration).await;
-                shop.set_broken(tier, false);
+                *shop.books.broken_tier.lock() = None;
             }
-            Cause::FailingQuery => {
-                shop.fail_queries_below(ORDERS);
-                sleep(duration).await;
-                shop.fail_queries_below(0);
-            }
-            Cause::Bug => {
-                sleep(duration).await;
-                shop.release.set(Release { has_bug: false, ..shop.release.get() });
-            }
+            Cause::Down(_) | Cause::AllDown | Cause::Stall | Cause::Bug => {}
         }
     }
 
@@ -193,9 +171,10 @@ impl Run {
     async fn disturb(&self, mut worker: Process, mut random: Rng) -> Process {
         let Outage { cause, duration, .. } = self.plan.outage;
 
-        if cause == Cause::Down(worker.tier) {
+        if cause == Cause::Down(worker.tier) || cause == Cause::AllDown {
             sleep_until(self.outage_at).await;
-            self.kill(&mut worker, duration).await;
+            let release = Release { version: draw_version(&mut random), ..worker.release };
+            self.kill(&mut worker, duration, release).await;
         } else {
             sleep(draw_first_fault(&mut random)).await;
             self.inject_fault(&mut worker, &mut random).await;
@@ -207,15 +186,14 @@ impl Run {
             }
         }
 
-        sleep_until(self.outage_ends_at()).await;
-        if cause == Cause::Bug {
-            self.complete_deployment(&mut worker).await;
+        sleep_until(self.outage_at + duration).await;
+        if worker.tier == CHECKOUT {
+            let release = Release { has_bug: false, ..worker.release };
+            self.deploy(&mut worker, release).await;
         }
 
         // The runs are up to a minute apart, so a fault at a random time would rarely hit one.
-        if self.shop.open_requests() > 0
-            && timeout(MINUTE, self.shop.state.call_started.notified()).await.is_ok()
-        {
+        if timeout(MINUTE, self.shop.books.run_started.notified()).await.is_ok() {
             sleep(Duration::from_millis(random.u64(..200))).await;
             self.inject_fault(&mut worker, &mut random).await;
         }
@@ -224,98 +202,132 @@ impl Run {
 
     async fn inject_fault(&self, worker: &mut Process, random: &mut Rng) {
         let duration = FAULT_MAX.mul_f64(random.f64());
+        let release = Release { version: draw_version(random), ..worker.release };
+
         match random.u8(..8) {
-            0 | 1 => self.kill(worker, duration).await,
+            0 | 1 => self.kill(worker, duration, release).await,
             2 => {
                 self.note_interruption(worker.tier, duration);
                 worker.app.pause();
                 sleep(duration).await;
                 worker.app.resume();
             }
-            3 | 4 => {
-                if worker.tier == CHECKOUT {
-                    let release = self.shop.release.get();
-                    self.shop.release.set(Release { version: release.version + 1, ..release });
-                }
-                self.replace(worker).await;
-            }
+            3 | 4 => self.replace(worker, release).await,
             _ => {}
         }
     }
 
-    async fn kill(&self, worker: &mut Process, duration: Duration) {
+    async fn kill(&self, worker: &mut Process, duration: Duration, next_release: Release) {
         self.note_interruption(worker.tier, Duration::ZERO);
         worker.app.kill();
         sleep(duration).await;
-        *worker = self.shop.start(worker.tier, worker.replica).await;
+        *worker = self.shop.start(worker.tier, worker.replica, next_release).await;
     }
 
-    async fn replace(&self, worker: &mut Process) {
+    async fn replace(&self, worker: &mut Process, release: Release) {
         // A drain that aborts calls returns an error, and the process ends all the same.
-        let _ = worker.app.drain().await;
-        *worker = self.shop.start(worker.tier, worker.replica).await;
+        if worker.app.drain().await.is_err() {
+            self.note_interruption(worker.tier, Duration::ZERO);
+        }
+        *worker = self.shop.start(worker.tier, worker.replica, release).await;
     }
 
-    /// Replaces a checkout that has an earlier release.
-    async fn complete_deployment(&self, worker: &mut Process) {
-        if worker.tier == CHECKOUT && worker.release != self.shop.release.get() {
-            self.replace(worker).await;
+    async fn deploy(&self, worker: &mut Process, release: Release) {
+        if worker.release != release {
+            self.replace(worker, release).await;
         }
     }
 
     fn note_interruption(&self, tier: usize, duration: Duration) {
         let now = self.shop.now();
-        self.faults.borrow_mut().interruptions.push((tier, now..now + duration));
+        self.interruptions.borrow_mut()[tier].push(now..now + duration);
     }
 
-    /// Waits for the workers, and judges each order. An open one shows by its further runs.
-    async fn judge(&self, seed: u64, orders: &[PlacedOrder]) -> Outcome {
-        let shop = &self.shop;
-        sleep(BUSY).await;
-        shop.wait_for_open_requests(RECOVERY).await;
-        let recovered_at = shop.now();
-        shop.wait_for_open_requests(RECOVERY).await;
+    fn judge(&self, seed: u64, placed: &PlacedOrder, history: &History, operator: &Operator) -> Verdict {
+        let Order { number, case, .. } = placed.order;
+        let mut verdict = verdict::judge(placed, history, operator);
 
-        let (history, commits) = (shop.history(), shop.state.commits.lock());
-        let context = format!("--scenario {} --seeds {seed}..{}", SCENARIO.name, seed + 1);
-        let mut outcome = Outcome { outage: self.plan.outage.duration, ..Outcome::default() };
-        let mut open_orders = 0;
-
-        for order in orders {
-            let is_open = history.runs(order.number).any(|start| start > recovered_at);
-            open_orders += usize::from(is_open);
-
-            let entries = history.entries(order.number);
-            let proof = || lost_answer::prove(entries, &commits, &self.faults.borrow(), self.plan.window);
-            let verdict = match history.judge(order) {
-                Verdict::Wrong(text) => Verdict::Wrong(format!("{context}: {text}")),
-                _ if is_open && is_declined_before_a_begun_step(entries, shop.release.get()) => {
-                    outcome.declined_early += 1;
-                    continue;
-                }
-                verdict if is_open => match proof() {
-                    Ok(lost) => {
-                        outcome.lost_answers.push(lost);
-                        continue;
-                    }
-                    Err(lack) => Verdict::Unfinished(format!(
-                        "{context}: order {} is open, and {lack}: {verdict:?}",
-                        order.number
-                    )),
-                },
-                Verdict::Unfinished(text) => {
-                    Verdict::Unfinished(format!("{context}: no worker runs it: {text}"))
-                }
-                verdict => verdict,
-            };
-            outcome.verdicts.push(verdict);
+        let is_right = !matches!(verdict.end, End::Wrong(_) | End::Unfinished(_));
+        if is_right && operator.refused.contains(&number) && !self.may_be_refused(placed.order, history) {
+            verdict.end =
+                End::Unfinished(format!("order {number} ({case:?}): a step was refused without a reason"));
         }
 
-        if shop.open_requests() > open_orders {
-            let text =
-                format!("{context}: {} requests are open, and {open_orders} run", shop.open_requests());
-            outcome.verdicts.push(Verdict::Unfinished(text));
+        if let End::Wrong(text) | End::Unfinished(text) = &mut verdict.end {
+            *text = format!("--scenario {} --seeds {seed}..{}: {text}", SCENARIO.name, seed + 1);
         }
-        outcome
+        verdict
+    }
+
+    /// Returns whether a step was in doubt for a whole window, or during a crash of a service without `rerun`.
+    fn may_be_refused(&self, order: Order, history: &History) -> bool {
+        let interruptions = self.interruptions.borrow();
+        let Some(since) = history.in_doubt_since(order.number, &interruptions[CHECKOUT]) else {
+            return false;
+        };
+
+        if order.case == Case::WithoutRerun && interruptions[PAYMENT].iter().any(|time| time.end >= since) {
+            return true;
+        }
+        let refused_at = history.times(order.number, Event::WindowExceeded).next();
+        refused_at.is_some_and(|time| time >= since + self.plan.window)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet_cluster::WorkerRegistry;
+    use rpcnet_simulators::orders::{Effect, Entry, Row};
+
+    use super::*;
+
+    fn history(effects: &[Effect], cents: u32, events: &[(u32, Event)]) -> History {
+        let rows = effects.iter().map(|&effect| Row { order: 1, effect, cents, step: None });
+        let entry =
+            |&(minute, event): &(u32, Event)| Entry { at: MINUTE * minute, process: 0, order: 1, event };
+        History::new(rows, events.iter().map(entry))
+    }
+
+    #[tokio::test]
+    async fn an_order_needs_one_charge_and_one_parcel_at_its_price_or_neither() {
+        use Effect::{Capture, Charge, Hold, Parcel, Receipt, Refund};
+        let operator =
+            Operator::new(&ResilientClient::new(WorkerRegistry::static_list(["127.0.0.1:1"]).build()));
+        let judge = |case, effects: &[Effect], cents| {
+            let placed = PlacedOrder { order: Order::new(1, case, Duration::ZERO), result: None };
+            let history = history(effects, cents, &[(0, Event::RunStarted), (0, Event::GaveUp)]);
+            verdict::judge(&placed, &history, &operator).end
+        };
+
+        assert_eq!(judge(Case::Discount, &[Charge, Parcel, Receipt], 900), End::Shipped);
+        assert_eq!(judge(Case::Authorization, &[Hold, Parcel, Capture, Receipt], 1000), End::Shipped);
+        assert_eq!(judge(Case::Refund, &[Charge, Refund], 1000), End::Declined);
+
+        let wrong_orders: [(_, &[_]); 6] = [
+            (Case::Discount, &[Charge, Parcel, Receipt]),
+            (Case::RenamedStep, &[Charge, Charge, Parcel, Receipt]),
+            (Case::Authorization, &[Hold, Charge, Parcel, Receipt]),
+            (Case::FailingFallback, &[Charge, Parcel, Refund]),
+            (Case::CheckInBranch, &[Charge]),
+            (Case::Parallel, &[Charge, Parcel, Receipt]),
+        ];
+        for (case, effects) in wrong_orders {
+            assert!(matches!(judge(case, effects, 1000), End::Wrong(_)), "{case:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_lost_response_or_an_interrupted_run_leaves_a_step_in_doubt() {
+        use Event::{LeftInDoubt, RunEnded, RunStarted};
+        let since = |later_events: &[(u32, Event)], fault_minute| {
+            let events = [&[(0, RunStarted), (0, RunEnded), (2, RunStarted)], later_events].concat();
+            let fault = MINUTE * fault_minute..MINUTE * fault_minute;
+            history(&[], 0, &events).in_doubt_since(1, &[fault])
+        };
+
+        assert_eq!(since(&[(2, RunEnded)], 1), None);
+        assert_eq!(since(&[(2, RunEnded)], 2), Some(2 * MINUTE));
+        assert_eq!(since(&[(2, LeftInDoubt), (2, RunEnded)], 1), Some(2 * MINUTE));
+        assert_eq!(since(&[], 1), Some(2 * MINUTE));
     }
 }

@@ -69,7 +69,6 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
     metrics.extend(loss_metrics(&outcomes));
     metrics.push(repeat_metric(&outcomes));
     metrics.extend(super::carts::run_share_of(&seeds).metrics);
-    metrics.extend(super::orders::run_seeds(seeds).metrics);
 
     Report {
         setup: "1 to 3 tiers of apps; 2 to 5 client processes that repeat each other's request ids".into(),

@@ -27,7 +27,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     business_errors::SCENARIO,
     durable::BACKLOG,
     durable::ORDERS,
-    durable::OUTBOX,
     exactly_once::SCENARIO,
     fast_failer::SCENARIO,
     hedging::SCENARIO,

@@ -1,141 +1,299 @@
-//! The shop of `orders` with a certificate per process, while the workers of each tier are killed, paused and replaced.
+//! The shop of the simulator with a certificate per process, through kills, deployments and rollbacks, a restart and a switchover of
+//! PostgreSQL, and an outage of shipping. No customer sends an order twice.
 
-pub(super) mod durable;
 mod shop;
 pub(super) mod worker;
 
-use std::{cell::Cell, time::Duration};
-
-use futures_util::{
-    StreamExt,
-    future::{join_all, try_join_all},
-    stream,
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
 };
+
 use rpcnet_postgres::test_server::TestPostgres;
 use rpcnet_simulators::{
-    Metric, Report,
-    orders::{customer, services::TIERS},
-    sweep,
+    Metric, Report, format_millis,
+    orders::{
+        CHECKOUT, Case, Operator, Order, PAYMENT, PlacedOrder, Release, SHIPPING, TIERS, Version, place_once,
+        verdict::{self, continuation_metric, new_orders_metric},
+    },
 };
-use rpcnet_tests::process::{ChildProcess, Signal};
-use tokio::{sync::Semaphore, time::sleep};
+use rpcnet_tests::process::Signal;
+use tokio::{
+    sync::oneshot,
+    task::{JoinHandle, JoinSet},
+    time::{Instant, sleep, timeout},
+};
 
-use self::shop::{REPLICAS, Shop};
+use self::{
+    shop::{REPLICAS, Shop, Worker},
+    worker::now,
+};
 use super::ProcessScenario;
 
-pub(super) const WITH_POSTGRES: ProcessScenario = ProcessScenario {
-    name: "orders",
-    description: "orders with steps and PostgreSQL, while the workers of each tier are killed, paused and replaced",
-    run: |seed| Box::pin(async move { run(seed, false).await.map_err(|error| error.to_string()) }),
+pub(super) const SCENARIO: ProcessScenario = ProcessScenario {
+    name: "durable-orders",
+    description: "the workers finish durable orders through kills, deployments and rollbacks, a restart and a switchover of PostgreSQL, and an outage",
+    run: |seed| Box::pin(async move { run(seed).await.map_err(|error| error.to_string()) }),
 };
 
-pub(super) const WITH_REDIS: ProcessScenario = ProcessScenario {
-    name: "orders-redis",
-    description: "as `orders`, with the records and the journals in Redis",
-    run: |seed| Box::pin(async move { run(seed, true).await.map_err(|error| error.to_string()) }),
-};
+const SECOND: Duration = Duration::from_secs(1);
 
-const OPEN_ORDERS_VARIABLE: &str = "RPCNET_OPEN_ORDERS";
+/// The orders that are open at the end of the outage of shipping, unless `RPCNET_OPEN_ORDERS` sets their number.
+const BACKLOG_DEFAULT: u32 = 200;
 
-/// The maximum number of open orders. Without it, a slow machine would test an overload instead of the faults.
-/// `RPCNET_OPEN_ORDERS` replaces it during the faults.
-const OPEN_ORDERS_MAX: usize = 32;
+/// The time between two orders. Each order takes 0.2 to 0.6 s, so a kill interrupts some.
+const ORDER_INTERVAL: Duration = Duration::from_millis(50);
+/// The same during the outage of shipping.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(15);
 
-struct Size {
-    orders: u32,
-    interval: Duration,
-    /// In each round, each tier has a kill, a pause of this many seconds, and a deployment. A lease lasts 3 s, and a call 10 s.
-    pauses: &'static [u64],
+/// The time after which the test stops waiting if the number of open orders has not moved towards its goal. It exceeds the longest
+/// delay between two runs.
+const STALL_MAX: Duration = Duration::from_secs(90);
+
+struct Test {
+    workers: [Vec<Worker>; TIERS.len()],
+    /// The code with which the next worker starts.
+    release: Release,
+    shop: Shop,
+    /// Its methods block only the thread of the script, because the load has its own task.
+    postgres: TestPostgres,
+    next_order: Arc<AtomicU32>,
 }
 
-const SHORT: Size = Size { orders: 150, interval: Duration::from_millis(20), pauses: &[4] };
-const COMPLETE: Size =
-    Size { orders: 2000, interval: Duration::from_millis(35), pauses: &[1, 4, 14, 2, 6, 1, 4, 14, 1, 5] };
+async fn run(seed: u64) -> rpcnet::Result<Report> {
+    let backlog = std::env::var("RPCNET_OPEN_ORDERS").map_or(Ok(BACKLOG_DEFAULT), |text| text.parse())?;
+    let mut test = Test::start().await?;
 
-/// Starts each round of faults when `newest_round`, that of the newest order, has reached it.
-async fn inject_faults(
-    shop: &Shop,
-    newest_round: &Cell<usize>,
-    tier: usize,
-    workers: &mut [ChildProcess],
-    pauses: &[u64],
-    seed: u64,
-) -> rpcnet::Result<()> {
-    let mut random = fastrand::Rng::with_seed(seed + tier as u64);
-    let mut draining = Vec::new();
-    for round in 0..pauses.len() {
-        while newest_round.get() < round {
-            sleep(Duration::from_millis(100)).await;
-        }
+    let mut operator = Operator::new(&test.shop.clients()[0]);
+    operator.overrides = true;
+    operator.retries = true;
 
-        sleep(Duration::from_millis(random.u64(400..1200))).await;
-        let killed = random.usize(..REPLICAS);
-        workers[killed].send_signal(Signal::KILL);
-        workers[killed] = shop.start_worker(tier).await?;
+    let load = test.start_load(ORDER_INTERVAL, plain_order);
+    let kills = test.kill_each_checkout().await?;
+    let mut orders = load.stop().await;
 
-        sleep(Duration::from_millis(random.u64(400..1200))).await;
-        let paused = &workers[(killed + 1) % REPLICAS];
-        paused.send_signal(Signal::STOP);
-        sleep(Duration::from_secs(pauses[(round + tier) % pauses.len()])).await;
-        paused.send_signal(Signal::CONT);
-
-        workers[killed].send_signal(Signal::TERM);
-        draining.push(std::mem::replace(&mut workers[killed], shop.start_worker(tier).await?));
-    }
-
-    // The last paused worker continues its calls.
-    sleep(Duration::from_millis(500)).await;
-    Ok(())
-}
-
-async fn run(seed: u64, has_redis: bool) -> rpcnet::Result<Report> {
-    let Size { orders, interval, pauses } = if sweep::is_complete() { COMPLETE } else { SHORT };
-
-    let postgres = TestPostgres::spawn_with(&["max_connections=200"]);
-    let shop = Shop::open(&postgres, REPLICAS + 2 * pauses.len(), has_redis).await?;
-    let clients = shop.clients();
-    let mut workers =
-        try_join_all((0..TIERS.len() * REPLICAS).map(|index| shop.start_worker(index / REPLICAS))).await?;
-
-    let round = Cell::new(0);
-    let open_orders =
-        Semaphore::new(std::env::var(OPEN_ORDERS_VARIABLE).map_or(Ok(OPEN_ORDERS_MAX), |text| text.parse())?);
-    let place = async |number| {
-        sleep(interval * number).await;
-        let _open = open_orders.acquire().await;
-        round.set(round.get().max(number as usize * pauses.len() / orders as usize));
-        customer::place(&clients, number, Duration::ZERO).await
-    };
-    let faults = workers
-        .chunks_mut(REPLICAS)
-        .enumerate()
-        .map(|(tier, workers)| inject_faults(&shop, &round, tier, workers, pauses, seed));
-    let (orders, faults) = tokio::join!(join_all((0..orders).map(place)), try_join_all(faults));
-    faults?;
-
-    let finished = stream::iter(orders).map(|order| order.finish(&clients));
-    let orders: Vec<_> = finished.buffer_unordered(OPEN_ORDERS_MAX).collect().await;
-
-    let rows = shop.read_rows().await?;
-    let violations = Vec::from_iter(orders.iter().filter_map(|order| order.violation(&rows)));
-    let reruns = postgres.sql(match has_redis {
-        true => "SELECT count(*) FROM effects WHERE may_repeat",
-        false => "SELECT count(*) FROM rpcnet.records WHERE is_rerun",
+    let mut random = fastrand::Rng::with_seed(seed);
+    let load = test.start_load(ORDER_INTERVAL, move |number| {
+        Order::draw(number, Case::ALL[random.usize(..Case::ALL.len())], now(), &mut random)
     });
+    test.deploy_and_disturb_database().await?;
+    orders.extend(load.stop().await);
 
-    let mut metrics = customer::metrics(&orders, &violations);
-    metrics.push(Metric::with_goal(
-        "reruns",
-        "requests that have run again",
-        &reruns,
-        "at least 1",
-        reruns != "0",
-    ));
+    for version in [Version::Old, Version::New, Version::Mended] {
+        test.deploy_checkout(Release { version, has_bug: false }).await?;
+        let history = async || test.shop.read_history().await.expect("PostgreSQL runs");
+        operator.settle(version, &orders, history).await;
+    }
+    // Only a service without `rerun` may refuse a step after its crash.
+    let is_refused =
+        |order: &Order| operator.refused.contains(&order.number) && order.case != Case::WithoutRerun;
+    let refused = orders.iter().filter(|placed| is_refused(&placed.order)).count();
+
+    let load = test.start_load(BACKLOG_INTERVAL, plain_order);
+    let (open_orders, outage) = test.pile_up_orders(backlog).await;
+    orders.extend(load.stop().await);
+
+    test.start_tier(SHIPPING).await?;
+    let (returned_at, old_orders) = (Instant::now(), test.postgres.sql("SELECT now()"));
+    let load = test.start_load(ORDER_INTERVAL, plain_order);
+    test.wait_until_finished(&format!("opened_at < '{old_orders}'")).await;
+    let backlog_time = returned_at.elapsed();
+
+    let new_orders = load.stop().await;
+    let left_open = test.wait_until_finished("true").await;
+    let history = test.shop.read_history().await?;
+
+    let continuations = kills.iter().flat_map(|&(process, time)| history.continuations(process, time));
+    let mut metrics = vec![
+        continuation_metric(&Vec::from_iter(continuations)),
+        Metric::informational("outage", "outage of shipping", format_millis(outage)),
+        Metric::with_goal(
+            "open_orders",
+            "open orders at its end",
+            open_orders,
+            "the backlog",
+            open_orders >= backlog,
+        ),
+        Metric::informational(
+            "backlog_time",
+            "time until the last of them has finished",
+            format_millis(backlog_time),
+        ),
+        new_orders_metric(&new_orders),
+        Metric::with_goal("operator", "refused steps of methods with `rerun`", refused, "0", refused == 0),
+        Metric::with_goal("left_open", "open requests at the end", left_open, "0", left_open == 0),
+    ];
+    let verdicts = orders.iter().chain(&new_orders).map(|order| verdict::judge(order, &history, &operator));
+    metrics.extend(verdict::metrics(&Vec::from_iter(verdicts)));
+
     Ok(Report {
         setup: format!(
-            "3 tiers of {REPLICAS} processes with their own certificates; per tier, a kill before and a deployment after each pause of {pauses:?} s"
+            "3 tiers of {REPLICAS} processes with their own certificates; PostgreSQL with `fsync`; 20 orders per second; a backlog of {backlog}"
         ),
         reference: "none published",
         metrics,
     })
+}
+
+fn plain_order(number: u32) -> Order {
+    Order::new(number, Case::Plain, now())
+}
+
+impl Test {
+    async fn start() -> rpcnet::Result<Self> {
+        let postgres = TestPostgres::spawn_with(&["max_connections=200", "fsync=on"]);
+        let shop = Shop::open(&postgres).await?;
+
+        let mut test = Self {
+            workers: Default::default(),
+            release: Release { version: Version::Old, has_bug: false },
+            shop,
+            postgres,
+            next_order: Arc::default(),
+        };
+        for tier in [PAYMENT, SHIPPING, CHECKOUT] {
+            test.start_tier(tier).await?;
+        }
+        Ok(test)
+    }
+
+    async fn start_tier(&mut self, tier: usize) -> rpcnet::Result<()> {
+        while self.workers[tier].len() < REPLICAS {
+            self.workers[tier].push(self.shop.start_worker(tier, self.release).await?);
+        }
+        Ok(())
+    }
+
+    /// Kills the oldest worker of a tier, and returns its number.
+    fn kill(&mut self, tier: usize) -> u32 {
+        let worker = self.workers[tier].remove(0);
+        worker.process.send_signal(Signal::KILL);
+        worker.number
+    }
+
+    /// Returns the number of each killed process, and the time of its kill. No other fault delays their orders.
+    async fn kill_each_checkout(&mut self) -> rpcnet::Result<Vec<(u32, Duration)>> {
+        let mut kills = Vec::new();
+        for _ in 0..REPLICAS {
+            sleep(2 * SECOND).await;
+            let time = now();
+            kills.push((self.kill(CHECKOUT), time));
+            self.start_tier(CHECKOUT).await?;
+            sleep(3 * SECOND).await;
+        }
+        Ok(kills)
+    }
+
+    /// The bug of the new version keeps orders open during the restart. After the rollback, they continue during the switchover.
+    async fn deploy_and_disturb_database(&mut self) -> rpcnet::Result<()> {
+        sleep(2 * SECOND).await;
+        for tier in [PAYMENT, SHIPPING] {
+            self.kill(tier);
+            self.start_tier(tier).await?;
+        }
+        self.deploy_checkout(Release { version: Version::New, has_bug: true }).await?;
+        sleep(SECOND).await;
+
+        self.postgres.crash();
+        sleep(2 * SECOND).await;
+        self.postgres.start_again();
+        sleep(3 * SECOND).await;
+
+        self.deploy_checkout(Release { version: Version::Old, has_bug: false }).await?;
+        let former_primary = self.postgres.switch_over();
+        sleep(SECOND).await;
+        drop(former_primary);
+
+        sleep(3 * SECOND).await;
+        Ok(())
+    }
+
+    /// Replaces one worker after the other, unless they have this release.
+    async fn deploy_checkout(&mut self, release: Release) -> rpcnet::Result<()> {
+        if std::mem::replace(&mut self.release, release) == release {
+            return Ok(());
+        }
+
+        for _ in 0..REPLICAS {
+            let mut earlier = self.workers[CHECKOUT].remove(0);
+            self.start_tier(CHECKOUT).await?;
+            earlier.process.send_signal(Signal::TERM);
+
+            // A provider that hangs can keep the drain waiting. The drop then kills the process, as an orchestrator does.
+            let _ = timeout(2 * SECOND, earlier.process.wait()).await;
+        }
+        Ok(())
+    }
+
+    /// Kills shipping, and waits until `backlog` orders are open. Returns their number, and the time that this has taken.
+    async fn pile_up_orders(&mut self, backlog: u32) -> (u32, Duration) {
+        let killed_at = Instant::now();
+        for _ in 0..REPLICAS {
+            self.kill(SHIPPING);
+        }
+
+        // Only these orders have passed their charge, so a declined card cannot end them.
+        let count = || self.count_open("step = 'ship'");
+        wait_for_zero(|| backlog.saturating_sub(count())).await;
+        (count(), killed_at.elapsed())
+    }
+
+    /// Waits until no open order meets the SQL condition. Returns the number of those that are left.
+    async fn wait_until_finished(&self, condition: &str) -> u32 {
+        wait_for_zero(|| self.count_open(condition)).await
+    }
+
+    fn count_open(&self, condition: &str) -> u32 {
+        let count =
+            self.postgres.sql(&format!("SELECT count(*) FROM rpcnet.open_requests WHERE {condition}"));
+        count.parse().expect("a count is a number")
+    }
+
+    /// Places one order per `interval`, which `order` creates from its number.
+    fn start_load(&self, interval: Duration, mut order: impl FnMut(u32) -> Order + Send + 'static) -> Load {
+        let (clients, next_order) = (self.shop.clients(), Arc::clone(&self.next_order));
+        let (stop, mut stopped) = oneshot::channel();
+
+        let task = tokio::spawn(async move {
+            let mut calls = JoinSet::new();
+            while timeout(interval, &mut stopped).await.is_err() {
+                let (clients, order) = (clients.clone(), order(next_order.fetch_add(1, Relaxed)));
+                calls.spawn(async move { place_once(&clients, order, Duration::MAX).await });
+            }
+            calls.join_all().await
+        });
+        Load { stop, task }
+    }
+}
+
+/// Reads a number twice per second, until it is 0 or has stopped falling. Returns its last value.
+async fn wait_for_zero(read: impl Fn() -> u32) -> u32 {
+    let (mut least, mut fell_at) = (u32::MAX, Instant::now());
+    loop {
+        let value = read();
+        if value < least {
+            (least, fell_at) = (value, Instant::now());
+        }
+        if value == 0 || fell_at.elapsed() > STALL_MAX {
+            return value;
+        }
+        sleep(SECOND / 2).await;
+    }
+}
+
+/// Customers that place orders at a fixed rate.
+struct Load {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<Vec<PlacedOrder>>,
+}
+
+impl Load {
+    /// Stops the load, and waits for its calls.
+    async fn stop(self) -> Vec<PlacedOrder> {
+        drop(self.stop);
+        self.task.await.expect("the load does not panic")
+    }
 }

@@ -1,33 +1,35 @@
 //! The certificates, the customers and the table of a shop, and the start of its workers.
 
-use std::{
-    cell::Cell,
-    path::{Path, PathBuf},
-};
+use std::{cell::Cell, path::Path};
 
+use clap::ValueEnum;
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
 use rpcnet_postgres::{
     sqlx::{self, PgPool},
     test_server::TestPostgres,
 };
-use rpcnet_simulators::orders::{
-    customer::CUSTOMERS,
-    services::{Row, TIERS},
-};
+use rpcnet_simulators::orders::{CUSTOMERS, Entry, History, Release, TIERS};
 use rpcnet_tests::{process::ChildProcess, secrets::write_secrets_of};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use super::worker::STORE_VARIABLE;
-
 pub(super) const REPLICAS: usize = 2;
 
 const CLUSTER: &str = "shop";
+const LOG: &str = "events.log";
+
+/// The number of workers that each tier can start.
+const PROCESSES_MAX: usize = 12;
+
+pub(super) struct Worker {
+    pub(super) process: ChildProcess,
+    /// Its number in the log.
+    pub(super) number: u32,
+}
 
 pub(super) struct Shop {
     database_url: String,
-    redis: Option<ChildProcess>,
     /// They have no faults, so the last one is the seed of the workers.
     customers: Vec<App>,
     /// The number of started workers of each tier.
@@ -36,28 +38,17 @@ pub(super) struct Shop {
 }
 
 impl Shop {
-    /// Prepares a shop in which each tier can start `processes_max` workers.
-    pub(super) async fn open(
-        postgres: &TestPostgres,
-        processes_max: usize,
-        has_redis: bool,
-    ) -> rpcnet::Result<Self> {
+    pub(super) async fn open(postgres: &TestPostgres) -> rpcnet::Result<Self> {
         // The customers would otherwise install a subscriber, which would also print the logs of the later scenarios.
         let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
-        postgres.sql("CREATE TABLE effects (tier text, number integer, charge integer, cents integer, step integer, id text, may_repeat boolean)");
+        postgres.sql("CREATE TABLE effects (json text)");
 
         let folder = tempfile::tempdir()?;
-        let roles = |group| (0..processes_max).map(move |number| format!("{group}/{number}"));
+        let roles = |group| (0..PROCESSES_MAX).map(move |number| format!("{group}/{number}"));
         write_secrets_of(folder.path(), TIERS.into_iter().chain(["customer"]).flat_map(roles), "*")?;
 
-        let redis = if has_redis { Some(ChildProcess::spawn_redis(folder.path()).await?) } else { None };
-        let mut shop = Self {
-            database_url: postgres.url(),
-            redis,
-            customers: Vec::new(),
-            started: Default::default(),
-            folder,
-        };
+        let mut shop =
+            Self { database_url: postgres.url(), customers: Vec::new(), started: Default::default(), folder };
 
         for number in 0..CUSTOMERS as usize {
             let security = security_file(shop.folder.path(), "customer", number);
@@ -75,53 +66,35 @@ impl Shop {
         self.customers.iter().map(App::client).collect()
     }
 
-    /// Returns the path of a file that is removed with the shop.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
     fn seed(&self) -> String {
         self.customers.last().map(|app| app.node().local_addr().to_string()).unwrap_or_default()
     }
 
-    pub(super) async fn start_worker(&self, tier: usize) -> rpcnet::Result<ChildProcess> {
-        let (command, _) = self.next_worker(tier)?;
-        Ok(ChildProcess::spawn(command, "serving").await?)
-    }
-
-    /// Returns the command of the next worker of a tier, and its number.
-    pub(super) fn next_worker(&self, tier: usize) -> rpcnet::Result<(Command, usize)> {
+    pub(super) async fn start_worker(&self, tier: usize, release: Release) -> rpcnet::Result<Worker> {
         let (name, number) = (TIERS[tier], self.started[tier].replace(self.started[tier].get() + 1));
+        let version = release.version.to_possible_value().expect("each version has a name");
 
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("--shop").arg(&self.database_url);
+        command.arg("--shop").arg(&self.database_url).arg(self.folder.path().join(LOG));
+        command.args([&tier.to_string(), &number.to_string(), version.get_name()]);
+        command.args(release.has_bug.then_some("--has-bug"));
+
         command.env("RPCNET_SECURITY", security_file(self.folder.path(), name, number));
-        if self.redis.is_some() {
-            let socket = self.path("redis");
-            command.env(
-                STORE_VARIABLE,
-                format!("redis+unix://{}?window=5m&may_lose_writes=true", socket.display()),
-            );
-        }
         command.env("RPCNET_CLUSTER", CLUSTER).env("RPCNET_LABEL", format!("{name}-{number}"));
         command.env("RPCNET_SEEDS", self.seed()).env("RUST_LOG", "off");
-        Ok((command, number))
+        Ok(Worker { process: ChildProcess::spawn(command, "serving").await?, number: number as u32 })
     }
 
-    /// Redis shares no transaction with the rows, so a real handler looks for its request id in a rerun. Only such rows are merged.
-    pub(super) async fn read_rows(&self) -> rpcnet::Result<Vec<Row>> {
-        let query = "SELECT tier, number, charge, cents, step FROM (SELECT *, \
-        row_number() OVER (PARTITION BY tier, number, charge, cents, step, id ORDER BY may_repeat) AS run FROM effects) runs \
-        WHERE run = 1 OR NOT may_repeat";
-        let rows = sqlx::query_as(query).fetch_all(&PgPool::connect(&self.database_url).await?).await?;
-        let row = |(tier, order, charge, cents, step): (_, i32, i32, i32, i32)| Row {
-            tier,
-            order: order.cast_unsigned(),
-            charge: charge.cast_unsigned(),
-            cents: cents.cast_unsigned(),
-            step: step.cast_unsigned(),
-        };
-        Ok(rows.into_iter().map(row).collect())
+    pub(super) async fn read_history(&self) -> rpcnet::Result<History> {
+        let pool = PgPool::connect(&self.database_url).await?;
+        let rows: Vec<String> = sqlx::query_scalar("SELECT json FROM effects").fetch_all(&pool).await?;
+        let rows = rows.iter().map(|row| serde_json::from_str(row)).collect::<Result<Vec<_>, _>>()?;
+
+        // A worker can be in the middle of the last line.
+        let log = std::fs::read_to_string(self.folder.path().join(LOG))?;
+        let lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        let entries = lines.map(serde_json::from_str::<Entry>).collect::<Result<Vec<_>, _>>()?;
+        Ok(History::new(rows, entries))
     }
 }
 
