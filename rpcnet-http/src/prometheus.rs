@@ -74,11 +74,6 @@ pub(crate) async fn render(process: &Process) -> String {
         out.store(server.keyed_gauge());
         out.records(server.keyed_gauge());
         out.open_requests(&server.keyed_gauge().open_requests());
-        out.single(
-            "rpc_unfinished_runs_total",
-            "runs of keyed methods that have ended without a result after a step with an effect",
-            server.keyed_gauge().unfinished_runs(),
-        );
     }
     if let Some(node) = process.node.get().filter(|node| node.has_gossip()) {
         out.membership(node, &node.members().await);

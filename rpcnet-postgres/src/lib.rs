@@ -52,4 +52,7 @@ pub use lease::{FenceError, PostgresLeases, fence};
 /// The driver, in the version that this crate uses.
 pub use sqlx;
 
+#[cfg(feature = "__import")]
+#[doc(hidden)]
+pub use self::store::import::{ImportError, Imported, import};
 pub use self::store::{CommitError, PostgresSettings, PostgresStore};

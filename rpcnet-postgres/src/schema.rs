@@ -33,8 +33,11 @@ pub(crate) struct Schema {
 impl Schema {
     /// Returns one SQL statement that applies the missing steps. It is atomic, and can run repeatedly.
     pub(crate) fn script(&self, schema: &str) -> String {
-        let part = self.part;
+        Self::script_of(&[self], schema)
+    }
 
+    /// Like [`script`](Self::script), for several parts in their order.
+    pub(crate) fn script_of(parts: &[&Self], schema: &str) -> String {
         let mut script = format!(
             "DO $rpcnet$ BEGIN
 PERFORM pg_advisory_xact_lock({UPGRADE_LOCK});
@@ -42,7 +45,9 @@ IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA {schema}; END IF;
 CREATE TABLE IF NOT EXISTS rpcnet.versions (part text, version integer, PRIMARY KEY (part, version));
 "
         );
-        for (version, step) in (1..).zip(self.steps) {
+        let steps =
+            parts.iter().flat_map(|of| (1..).zip(of.steps).map(|(version, step)| (of.part, version, step)));
+        for (part, version, step) in steps {
             script += &format!(
                 "
 IF NOT EXISTS (SELECT FROM rpcnet.versions WHERE part = '{part}' AND version = {version}) THEN

@@ -24,7 +24,7 @@ pub(crate) fn interval(duration: Duration) -> String {
 
 /// Returns an expression of the type `bytea`.
 pub(crate) fn bytea(bytes: Option<&[u8]>) -> String {
-    bytes.map_or_else(|| "NULL".to_owned(), |bytes| format!("decode('{}', 'hex')", HEXLOWER.encode(bytes)))
+    or_null(bytes.map(|bytes| format!("decode('{}', 'hex')", HEXLOWER.encode(bytes))))
 }
 
 /// Returns an expression of the type `text`. Hexadecimal digits need no escaping, whatever the settings of the server are.
@@ -32,6 +32,33 @@ pub(crate) fn bytea(bytes: Option<&[u8]>) -> String {
 /// The result of `convert_from` has the collation "C", with which a comparison cannot use the index of a column.
 pub(crate) fn text(text: &str) -> String {
     format!("(convert_from({}, 'UTF8') COLLATE \"default\")", bytea(Some(text.as_bytes())))
+}
+
+/// Like [`text`], for a column that only people read. NUL, which a text cannot contain, becomes a space.
+pub(crate) fn readable_text(value: Option<&str>) -> String {
+    or_null(value.map(|value| text(&value.replace('\0', " "))))
+}
+
+/// Returns an expression of the type `bigint` with these bits. Without the quotes, the smallest number would overflow before its sign applies.
+pub(crate) fn bigint(bits: u64) -> String {
+    format!("'{}'::bigint", bits.cast_signed())
+}
+
+/// Returns an expression of the type `timestamptz` for Unix microseconds. Times before 1970 and after 2255 become these limits.
+pub(crate) fn timestamp(micros: i64) -> String {
+    format!(
+        "(timestamptz 'epoch' + {} * interval '1 microsecond')",
+        micros.clamp(0, 1 << f64::MANTISSA_DIGITS)
+    )
+}
+
+/// Returns the expression for the microseconds of an `interval`, or for the Unix microseconds of a `timestamptz`.
+pub(crate) fn micros_of(expression: &str) -> String {
+    format!("(extract(epoch FROM {expression}) * 1000000)::bigint")
+}
+
+pub(crate) fn or_null(expression: Option<String>) -> String {
+    expression.unwrap_or_else(|| "NULL".to_owned())
 }
 
 /// Returns a positive `bigint` from the operating system, because processes that seed their generator alike need different ones.

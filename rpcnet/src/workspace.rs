@@ -83,15 +83,26 @@ pub use crate::{
 #[cfg(feature = "__store_url")]
 pub use crate::idempotency::{Batch, Batches, StoreUrl, namespace_name, warn_about_other_window};
 
+// The move to PostgreSQL. `rpcnet-postgres` imports the data of a store in Redis or redb.
+#[cfg(all(feature = "redb", feature = "redis"))]
+pub use crate::idempotency::{
+    ExportError, ExportedFacts, ExportedJournal, ExportedRecord, ExportedState, StoreExport,
+};
+
 // Durable methods. `rpcnet-postgres` and the testkit of `rpcnet-cluster` store their open requests, and the
 // node of a worker decides whether it continues them. Its report has their summary.
 pub use crate::{
+    base::time::saturating_sub,
     idempotency::{
-        DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore, EndedRequest, Lane, ListPosition,
-        MemoryRecords, NextRun, OVERDUE_AFTER, OpenRequest, OpenSummary, RequestQuery, RequestRow,
-        RunHistory, Stop,
+        CallState, ClaimedRequest, DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, DurableStore,
+        EarlierJournal, FoundRequest, FoundState, Lane, ListPosition, NextRun, OVERDUE_AFTER, OpenSummary,
+        Opened, RequestFacts, RequestQuery, RequestRow, RunHistory, StepCallMark, StepRow, StepValue,
+        StepWrite, Stop, WriteKind, Written,
     },
-    server::keyed::node::DurableHost,
+    server::{
+        durable::{MemoryAccess, MemoryRecords},
+        keyed::node::DurableHost,
+    },
 };
 
 // Telemetry. `rpcnet-cluster` creates a span per call and per attempt, and reports the errors of a server in

@@ -10,6 +10,7 @@ mod requests;
 mod schema;
 mod secrets;
 mod services;
+mod store;
 mod top;
 mod why;
 mod why_service;
@@ -48,7 +49,13 @@ pub(crate) fn command() -> Command {
             requests::command(),
         ])
         .subcommands([services::command(), describe::command(), call::command(), bench::command()])
-        .subcommands([secrets::command(), schema::command(), generate::command(), completions])
+        .subcommands([
+            secrets::command(),
+            store::command(),
+            schema::command(),
+            generate::command(),
+            completions,
+        ])
 }
 
 pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
@@ -65,6 +72,7 @@ pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         "call" => call::run(arguments).await,
         "bench" => bench::run(arguments).await,
         "secrets" => secrets::run(arguments),
+        "store" => store::run(arguments).await,
         "schema" => schema::run(arguments).await,
         "generate" => generate::run(arguments).await,
         "completions" => print_completions(*arguments.get_one("SHELL").expect("clap requires the shell")),

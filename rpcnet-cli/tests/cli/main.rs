@@ -15,6 +15,7 @@ mod requests;
 mod revoke;
 mod schema;
 mod secrets;
+mod store;
 mod test_cluster;
 mod tier;
 mod typed_input;

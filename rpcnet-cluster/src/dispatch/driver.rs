@@ -40,9 +40,6 @@ use crate::{
     registry::Snapshot,
 };
 
-/// A shorter wait is not worth two writes to the journal of a step.
-const JOURNALED_WAIT_MIN: Duration = Duration::from_millis(100);
-
 /// A running call.
 pub(super) struct Driver<'a> {
     plan: Plan<'a>,
@@ -160,9 +157,8 @@ impl<'a> Driver<'a> {
                     }
                 }
                 Step::Wait { until } => {
-                    if let Err(status) = Box::pin(self.wait(snapshot, until.into())).await {
-                        return self.finish(Err(status));
-                    }
+                    let registry = self.plan.call().shared.registry.watch();
+                    Box::pin(wait_for_change(registry, snapshot, until.into())).await;
                     self.plan.handle_waited(now() - step_at);
                 }
                 Step::Finish(result) => return self.finish(result),
@@ -173,20 +169,6 @@ impl<'a> Driver<'a> {
 
     pub(super) fn into_report(self, failure: Option<&Status>) -> CallReport {
         self.plan.into_report(now(), failure)
-    }
-
-    /// Waits until this time, or until the registry has changed.
-    async fn wait(&mut self, snapshot: Arc<Snapshot>, until: Instant) -> Result<(), Status> {
-        let Call { shared, request, .. } = self.plan.call();
-        let wait = wait_for_change(shared.registry.watch(), snapshot, until);
-
-        let is_unsent = request.tracking_id().is_some_and(|id| shared.request_ids.first_target(id).is_none())
-            && request.options.get_first_sent_at().is_none();
-        if is_unsent && until >= Instant::now() + JOURNALED_WAIT_MIN {
-            return request.wait_unsent(Box::pin(wait)).await;
-        }
-        wait.await;
-        Ok(())
     }
 
     /// Returns whether other workers may have to be asked before the attempt on `target`. Otherwise a keyed call has its turn now.

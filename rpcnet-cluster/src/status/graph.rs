@@ -14,9 +14,7 @@ use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
-    diagnosis::{
-        ejected, failing_method, list_names, long_queue, open_requests, store_problem, unfinished_requests,
-    },
+    diagnosis::{ejected, failing_method, list_names, long_queue, open_requests, store_problem},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -185,7 +183,6 @@ impl<'a> CallGraph<'a> {
         });
         causes.extend(ejections);
         causes.extend(names.iter().find_map(|name| self.0[*name].store_warning(name)));
-        causes.extend(names.iter().filter_map(|name| self.0[*name].unfinished_warning(name)));
         causes.extend(names.iter().filter_map(|name| self.0[*name].open_requests_warning(name)));
 
         CallTree {
@@ -316,20 +313,6 @@ impl Method<'_> {
             method: name.to_owned(),
             workers,
             problem: Problem { severity: Severity::Warning, ..problem },
-        })
-    }
-
-    /// Returns the worker with the most unfinished requests. A sum would count a request at each worker that has run it.
-    fn unfinished_warning(&self, name: &str) -> Option<Cause> {
-        let counts = self
-            .served
-            .iter()
-            .filter_map(|(worker, status, _)| Some((*status.unfinished.get(name)?, *worker)));
-        let (count, worker) = counts.max()?;
-        Some(Cause {
-            method: name.to_owned(),
-            workers: vec![worker.to_owned()],
-            problem: unfinished_requests(name, count),
         })
     }
 

@@ -284,8 +284,6 @@ pub struct ServerStatus {
     pub is_store_failing: bool,
     /// `Some` if the records of keyed calls have almost reached a limit.
     pub full_store: Option<FullStore>,
-    /// The number of requests of each method that it has left unfinished in the last 10 min.
-    pub unfinished: BTreeMap<String, usize>,
     /// The open durable requests of its cluster in its store, by method.
     pub open_requests: Vec<OpenSummary>,
     /// The last errors by method. `None` if the reader may not read them.
@@ -422,7 +420,6 @@ impl ServerStatus {
                 .store_health()
                 .is_some_and(|health| health.error.is_some()),
             full_store: server.keyed_gauge().stats().and_then(FullStore::of),
-            unfinished: server.keyed_gauge().unfinished_requests(),
             open_requests,
             errors: may_read_texts.then(|| server.recent_errors()),
             full_limits: server.full_limits(may_read_texts),

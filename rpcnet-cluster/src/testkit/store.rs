@@ -11,14 +11,11 @@ use parking_lot::Mutex;
 use rpcnet::{
     Context,
     store::{
-        Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
-        RequestOutcome, StoreError, StoreFuture, StoredResponse,
+        Claim, ClaimResult, ClaimedRecord, RecordId, RecordState, RecordStore, RequestOutcome, StoreError,
+        StoreFuture, StoredResponse,
     },
     transport::memory::MemoryHost,
-    workspace::{
-        Demand, DurableStore, EndedRequest, MemoryRecords, NextRun, OpenRequest, OpenSummary, Ownership,
-        RequestQuery, RequestRow,
-    },
+    workspace::{DurableStore, MemoryAccess, MemoryRecords, Ownership},
 };
 use serde::Serialize;
 use tokio::time::sleep;
@@ -129,9 +126,17 @@ impl TestStore {
     }
 
     /// Sets whether the store rejects new requests for lack of room. It still replays the other ones, and accepts steps while
-    /// it has a journal.
+    /// it has an open durable request.
     pub fn set_full(&self, is_full: bool) {
         self.database.lock().table.is_full = is_full;
+    }
+
+    /// Interrupts each run of a durable method after each step that it stores, as a crash would. The next run starts at once.
+    ///
+    /// So each call replays its handler once per step. A handler that cannot be replayed fails in the first test, as with a loop in an
+    /// unstable order, or with an effect outside of a step.
+    pub fn interrupt_after_each_step(&self) {
+        self.database.lock().table.interrupts_runs = true;
     }
 
     /// Removes all records, as a restart of Redis without persistence does. The store then rejects marked retries of earlier calls.
@@ -139,12 +144,12 @@ impl TestStore {
         self.database.lock().table.lose_records();
     }
 
-    /// Returns the number of records, including those of running requests and of steps. A request with steps has two.
+    /// Returns the number of records, including those of running requests and of steps.
     pub fn record_count(&self) -> usize {
         self.database.lock().table.count()
     }
 
-    /// Returns the number of requests of durable methods that have started a step, and have no result yet.
+    /// Returns the number of requests of durable methods that have no result yet.
     pub fn open_requests(&self) -> usize {
         self.database.lock().table.open_count()
     }
@@ -156,7 +161,7 @@ impl TestStore {
     ///
     /// Returns an error if the record of the call is not in this store, if the store is unavailable, or if a rerun has taken over.
     pub async fn commit<T: Serialize>(&self, context: &Context, response: &T) -> Result<(), StoreError> {
-        let claimed = ClaimedRecord::for_success(context, self)?;
+        let claimed = ClaimedRecord::from_context(context, self)?;
         let outcome = RequestOutcome::Responded(StoredResponse::from_result(Ok::<_, &()>(response))?);
 
         claimed.report(RequestOutcome::Unknown);
@@ -164,9 +169,15 @@ impl TestStore {
         claimed.report(outcome);
         Ok(())
     }
+}
+
+impl MemoryAccess for TestStore {
+    fn may_be_in_other_store(&self, claim: &Claim) -> bool {
+        claim.may_have_run_elsewhere && !self.is_shared
+    }
 
     /// Runs an operation after the latency, unless a fault prevents it.
-    fn run<'a, T>(
+    fn run<'a, T: Send + 'a>(
         &'a self,
         operation: impl FnOnce(&mut MemoryRecords) -> Result<T, StoreError> + Send + 'a,
     ) -> StoreFuture<'a, T> {
@@ -201,7 +212,7 @@ impl RecordStore for TestStore {
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
-        self.run(|table| Ok(table.claim(claim, claim.may_have_run_elsewhere && !self.is_shared)))
+        self.run(|table| Ok(table.claim(claim, self.may_be_in_other_store(claim))))
     }
 
     fn finish<'a>(
@@ -215,10 +226,6 @@ impl RecordStore for TestStore {
 
     fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
         self.run(|table| Ok(table.read(claim)))
-    }
-
-    fn journals(&self) -> Option<&dyn JournalStore> {
-        Some(self)
     }
 
     fn durable_requests(&self) -> Option<&dyn DurableStore> {
@@ -262,60 +269,5 @@ impl Ownership for TestStore {
 
     fn claim_owner<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, String> {
         Box::pin(async { Ok(self.database.lock().owner.get_or_insert_with(|| cluster.to_owned()).clone()) })
-    }
-}
-
-impl JournalStore for TestStore {
-    fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
-        self.run(|table| table.write_journal(entry))
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        self.run(move |table| Ok(table.read_journal(record)))
-    }
-
-    fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
-        self.run(|table| Ok(table.time_since_loss()))
-    }
-}
-
-impl DurableStore for TestStore {
-    fn prepare(&self) -> StoreFuture<'_, ()> {
-        self.run(|_| Ok(()))
-    }
-
-    fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
-        self.run(move |table| Ok(table.find_open(record)))
-    }
-
-    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>> {
-        self.run(move |table| Ok(table.find_ended(record)))
-    }
-
-    fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {
-        self.run(|table| Ok(table.take_due(cluster, demands)))
-    }
-
-    fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()> {
-        self.run(move |table| {
-            table.schedule(record, next);
-            Ok(())
-        })
-    }
-
-    fn summarize<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, Vec<OpenSummary>> {
-        self.run(|table| Ok(table.summarize(cluster)))
-    }
-
-    fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>> {
-        self.run(|table| Ok(table.list(query)))
-    }
-
-    fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool> {
-        self.run(move |table| Ok(table.make_due(record)))
-    }
-
-    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
-        self.run(move |table| Ok(table.cancel(record, operator)))
     }
 }

@@ -6,7 +6,7 @@ use rpcnet::store::{Claim, RecordId};
 use sqlx::postgres::PgRow;
 use tokio::time::{Instant, timeout_at};
 
-use super::{PostgresSettings, database::Database, group_commit::GroupCommit, requests::PIN};
+use super::{PostgresSettings, database::Database, group_commit::GroupCommit};
 use crate::{
     connections::last_row,
     error::DatabaseError,
@@ -28,7 +28,6 @@ pub(super) struct ClaimArguments {
     token: i64,
     takes_over: bool,
     permits_rerun: bool,
-    is_durable: bool,
 }
 
 /// Selects whether the transaction of a retry keeps a record that it has created.
@@ -48,7 +47,6 @@ impl ClaimArguments {
             token,
             takes_over: claim.rerun_on_unknown && !claim.defers_takeover,
             permits_rerun: claim.rerun_on_unknown,
-            is_durable: claim.is_durable,
         }
     }
 
@@ -86,11 +84,10 @@ impl Claims {
             "WITH claimed AS ({}), \
              timed AS (SELECT *, {NOW_MICROS} AS now_micros FROM claimed) \
              SELECT *, {is_kept} AS is_kept, CASE WHEN result = 'run' AND NOT ({is_kept}) \
-                 THEN {schema}.release(ARRAY[{}]::uuid[], ARRAY[{}]::bigint[]) IS NULL END FROM timed{}",
+                 THEN {schema}.release(ARRAY[{}]::uuid[], ARRAY[{}]::bigint[]) IS NULL END FROM timed",
             self.query(&[claim], has_failed_over),
             uuid(claim.record.to_bits()),
             claim.token,
-            self.pin_sql(&[claim]),
         );
         connections.run_tracked(&query, *timeout, may_have_run).await.and_then(last_row)
     }
@@ -105,38 +102,14 @@ impl Claims {
         let deadline = Instant::now() + *timeout;
 
         let this = Arc::clone(self);
-        let to_sql = move |claims: &[ClaimArguments]| this.first_attempts_sql(claims);
+        let to_sql = move |claims: &[ClaimArguments]| this.query(claims, "false");
         if let Some(row) = self.first_attempts.run(claim.record, claim, to_sql, may_have_run).await? {
             return Ok(row);
         }
 
-        let statements = self.first_attempts_sql(&[claim]);
+        let statements = self.query(&[claim], "false");
         let alone = timeout_at(deadline, connections.run_tracked(&statements, *timeout, may_have_run)).await;
         alone.unwrap_or(Err(DatabaseError::Timeout(*timeout))).and_then(last_row)
-    }
-
-    /// Returns the statements whose last rows are the results of the claims.
-    fn first_attempts_sql(&self, claims: &[ClaimArguments]) -> String {
-        self.query(claims, "false") + &self.pin_sql(claims)
-    }
-
-    /// Returns the further statement that pins the records which the claims of durable requests have got. It has no rows.
-    ///
-    /// A later update of the record would fail the commit of a handler whose transaction has begun under REPEATABLE READ.
-    fn pin_sql(&self, claims: &[ClaimArguments]) -> String {
-        let durable = claims.iter().filter(|claim| claim.is_durable);
-        let ids = Vec::from_iter(durable.clone().map(|claim| uuid(claim.record.to_bits())));
-        if ids.is_empty() {
-            return String::new();
-        }
-
-        let tokens = Vec::from_iter(durable.map(|claim| claim.token));
-        format!(
-            "; UPDATE {}.records SET check_at = {PIN} \
-             WHERE id = ANY (ARRAY[{}]::uuid[]) AND token = ANY (ARRAY{tokens:?}::bigint[]) AND state = 'running'",
-            self.database.schema,
-            ids.join(", "),
-        )
     }
 
     /// Returns the query that has one row per claim.

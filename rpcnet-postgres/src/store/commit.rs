@@ -77,10 +77,12 @@ async fn complete_and_commit(
 ) -> Result<(), Failure> {
     let settings = &records.settings;
     let complete = format!("SELECT {}.complete($1::uuid, $2, $3, $4)", records.database.schema);
+    let bytes =
+        if claimed.is_durable() { Some(response.to_bytes()) } else { records.bytes_to_store(response) };
     let complete = sqlx::query_scalar(AssertSqlSafe(complete))
         .bind(format!("{:032x}", claimed.record.to_bits()))
         .bind(claimed.fence.cast_signed())
-        .bind(records.bytes_to_store(response))
+        .bind(bytes)
         .bind(settings.lease.as_millis() as i32);
 
     // This also fails if an earlier statement has failed. `COMMIT` would then roll back without an error.

@@ -1,34 +1,34 @@
 //! Stores the records of keyed calls in PostgreSQL, where several servers share them.
 //!
-//! A new version of `v1.sql` would lock out the workers of release 0.2.5. So reads and `journal` are plain statements, and later features
+//! A new version of `v1.sql` would lock out the workers of release 0.2.5. So reads are plain statements, and later features
 //! have a separate part of the schema.
 //!
 //! | files | content |
 //! |---|---|
 //! | `records`, `claims`, `renewals`, `lost_claims`, `v1.sql` | the records, and their claims |
 //! | `commit` | writes a record in the transaction of a handler |
-//! | `group_commit` | lets concurrent claims share a transaction, and also the writes of `fast_path` |
-//! | `journal`, `losses`, `history` | the journals of steps, and the losses that can make them incomplete |
-//! | `requests`, `requests_v1.sql` | the open requests of durable methods |
-//! | `fast_path`, `fast_path.sql` | their usual writes, as functions |
-//! | `operations`, `cancel_v1.sql` | the statements of operators |
+//! | `group_commit`, `function_calls` | let concurrent claims and writes share a transaction |
+//! | `durable/` | the requests of durable methods, and their steps |
+//! | `earlier/` | the journals of earlier releases |
+//! | `import` | copies a store in Redis or redb |
+//! | `history` | detects failovers |
 //! | `settings`, `database`, `durability`, `ownership` | the start of a store |
 
 mod claims;
 mod commit;
 mod database;
 mod durability;
-mod fast_path;
+mod durable;
+mod earlier;
+mod function_calls;
 mod group_commit;
 mod history;
-mod journal;
-mod losses;
+#[cfg(feature = "__import")]
+pub(crate) mod import;
 mod lost_claims;
-mod operations;
 mod ownership;
 mod records;
 mod renewals;
-mod requests;
 mod settings;
 
 use std::{
@@ -40,14 +40,11 @@ use std::{
 use rpcnet::{
     Context, StepError,
     store::{
-        Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordId, RecordState, RecordStore,
-        RequestOutcome, StoreError, StoreFuture, StoredResponse,
+        Claim, ClaimResult, ClaimedRecord, RecordId, RecordState, RecordStore, RequestOutcome, StoreError,
+        StoreFuture, StoredResponse,
     },
     transport::BoxFuture,
-    workspace::{
-        Demand, DurableStore, EndedRequest, LastingFault, MissingSetting, NextRun, OpenRequest, OpenSummary,
-        Ownership, RequestQuery, RequestRow, StoreUrl,
-    },
+    workspace::{DurableStore, LastingFault, MissingSetting, Ownership, StoreUrl},
 };
 use serde::Serialize;
 use sqlx::{PgPool, Postgres, Transaction};
@@ -56,7 +53,7 @@ use self::records::{Records, SCHEMA};
 pub use self::{commit::CommitError, settings::PostgresSettings};
 use crate::{
     connections::{Connections, Target, TlsDefault},
-    schema::{DEFAULT_SCHEMA, schema_name},
+    schema::{DEFAULT_SCHEMA, Schema, schema_name},
 };
 
 /// The time between two clean-ups.
@@ -164,7 +161,7 @@ impl PostgresStore {
     /// It opens up to [`connections`](PostgresSettings::connections) further connections as it needs them, and follows the store to a new
     /// primary. After [`with_pool`](Self::with_pool), it is that pool.
     ///
-    /// Your queries have no timeout. Run them in a [step](Context::run_step_within) or with [`tokio::time::timeout`], because a database
+    /// Your queries have no timeout. In a durable method, run them in a [step](Context::run_step_within), and elsewhere with [`tokio::time::timeout`], because a database
     /// can stop responding without closing its connections.
     pub fn pool(&self) -> &PgPool {
         &self.pool
@@ -186,16 +183,16 @@ impl PostgresStore {
         Ok(SCHEMA.script(&schema_name(Some(namespace)).map_err(open_error)?))
     }
 
-    /// Returns the SQL that creates or upgrades the further table of methods with `#[rpc(durable)]`, for your migration tool. Run it
+    /// Returns the SQL that creates or upgrades the further tables of methods with `#[rpc(durable)]`, for your migration tool. Run it
     /// after that of [`schema`](Self::schema), or of [`namespace_schema`](Self::namespace_schema) with the same `namespace`.
     ///
-    /// A server with such a method runs it itself if the table is missing. Other servers never use the table.
+    /// A server with such a method runs it itself if a table is missing. Other servers never use these tables.
     ///
     /// # Errors
     ///
     /// Returns [`StoreError::Open`] if the namespace is invalid.
     pub fn durable_schema(namespace: Option<&str>) -> Result<String, StoreError> {
-        Ok(requests::SCHEMA.script(&schema_name(namespace).map_err(open_error)?))
+        Ok(Schema::script_of(&durable::PARTS, &schema_name(namespace).map_err(open_error)?))
     }
 
     /// Like [`commit`](Self::commit), but returns its errors in the type of the handler. The conversion from [`StepError`] that the
@@ -214,8 +211,8 @@ impl PostgresStore {
     }
 
     /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
-    /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`, unless a rerun has not
-    /// come as far as the [steps](Context::run_step) of an earlier run.
+    /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`, unless a
+    /// [step](Context::run_step) of the request has no value.
     ///
     /// Either the data and the record both exist, and a repeat gets the result, or neither exists. So a method with
     /// `#[rpc(on_unknown = "rerun")]` changes its data exactly once within [`PostgresSettings::window`], even if servers crash or pause.
@@ -233,10 +230,7 @@ impl PostgresStore {
         transaction: Transaction<'static, Postgres>,
         result: Result<T, E>,
     ) -> Result<Result<T, E>, CommitError> {
-        let claimed = match result {
-            Ok(_) => ClaimedRecord::for_success(context, self)?,
-            Err(_) => ClaimedRecord::from_context(context, self)?,
-        };
+        let claimed = ClaimedRecord::from_context(context, self)?;
         let response = StoredResponse::from_result(result.as_ref())?;
 
         commit::commit(&self.records, &claimed, transaction, response).await?;
@@ -343,12 +337,8 @@ impl RecordStore for PostgresStore {
         Box::pin(self.records.read(claim))
     }
 
-    fn journals(&self) -> Option<&dyn JournalStore> {
-        Some(self)
-    }
-
     fn durable_requests(&self) -> Option<&dyn DurableStore> {
-        Some(self)
+        Some(&*self.records)
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
@@ -401,78 +391,6 @@ impl Ownership for PostgresStore {
     fn claim_owner<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, String> {
         let is_stated = self.stated_owner() == Some(cluster);
         Box::pin(async move { Ok(ownership::claim(&self.records.database, cluster, is_stated).await?) })
-    }
-}
-
-impl JournalStore for PostgresStore {
-    fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
-        let Records { database, requests, fast_path, .. } = &*self.records;
-        Box::pin(journal::write(database, requests, fast_path, entry))
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        Box::pin(async move { Ok(journal::read(&self.records.database, record).await?) })
-    }
-
-    fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
-        Box::pin(async {
-            Ok(losses::time_since_loss(&self.records.database, &self.records.has_failed_over_sql()).await?)
-        })
-    }
-
-    fn has_loss_since_write(&self, record: RecordId) -> StoreFuture<'_, Option<bool>> {
-        Box::pin(async move {
-            let has_failed_over = self.records.has_failed_over_sql();
-            Ok(Some(journal::has_loss_since_write(&self.records.database, record, &has_failed_over).await?))
-        })
-    }
-}
-
-impl DurableStore for PostgresStore {
-    fn prepare(&self) -> StoreFuture<'_, ()> {
-        Box::pin(async {
-            self.records.requests.install().await.map_err(|error| {
-                open_error(format_args!(
-                    "cannot create the table `requests`: {error}; if this user may not create tables, run the SQL of \
-                     `PostgresStore::durable_schema`"
-                ))
-            })
-        })
-    }
-
-    fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>> {
-        Box::pin(async move { Ok(self.records.requests.find_open(record).await?) })
-    }
-
-    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>> {
-        Box::pin(async move { Ok(self.records.requests.find_ended(record).await?) })
-    }
-
-    fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>> {
-        Box::pin(async { Ok(self.records.requests.take_due(cluster, demands).await?) })
-    }
-
-    fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()> {
-        Box::pin(async move { Ok(self.records.requests.schedule(record, next).await?) })
-    }
-
-    fn summarize<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, Vec<OpenSummary>> {
-        Box::pin(async {
-            self.records.requests.install().await?;
-            Ok(operations::summarize(&self.records.database, cluster).await?)
-        })
-    }
-
-    fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>> {
-        Box::pin(async { Ok(operations::list(&self.records.database, query).await?) })
-    }
-
-    fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool> {
-        Box::pin(async move { Ok(operations::make_due(&self.records.database, record).await?) })
-    }
-
-    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
-        Box::pin(async move { Ok(operations::cancel(&self.records.database, record, operator).await?) })
     }
 }
 

@@ -13,12 +13,12 @@ use super::{
     claims::{ClaimArguments, Claims, NewRecord},
     database::Database,
     durability,
-    fast_path::FastPath,
+    durable::Requests,
+    earlier,
+    function_calls::FunctionCalls,
     history::{self, Timeline},
-    journal, losses,
     lost_claims::LostClaims,
     renewals::Renewals,
-    requests::Requests,
 };
 use crate::{
     connections::{Connections, Target, check_writable},
@@ -40,7 +40,7 @@ pub(super) struct Records {
     pub(super) database: Database,
     pub(super) renewals: Renewals,
     pub(super) requests: Requests,
-    pub(super) fast_path: FastPath,
+    pub(super) flushed: FunctionCalls,
     /// The line that accepts that this PostgreSQL loses writes, if the settings lack it.
     pub(super) unaccepted_losses: Option<MissingSetting>,
     claims: Arc<Claims>,
@@ -74,8 +74,8 @@ impl Records {
             secret,
             claims: Claims::new(database.clone(), settings, secret),
             renewals: Renewals::start(database.clone(), settings.lease),
-            requests: Requests::new(database.clone(), settings.lease),
-            fast_path: FastPath::new(database.clone()),
+            requests: Requests::new(database.clone()),
+            flushed: FunctionCalls::flushed(database.clone()),
             unaccepted_losses,
             timeline: None,
             database,
@@ -199,8 +199,10 @@ impl Records {
             format!("finish({}, {fence}, '{state}', {})", uuid(record.to_bits()), bytea(response.as_deref()));
 
         let write = async {
-            let has_fast_path = self.requests.installed.initialized();
-            if has_fast_path && self.fast_path.try_call(record, &format!("try_{finish}")).await? {
+            // This function can share its transaction, but only the schema of durable methods has it.
+            if self.requests.is_installed()
+                && self.flushed.call(record, &format!("try_{finish}"), &mut false).await? == "true"
+            {
                 return Ok(Some(true));
             }
             self.database.call(&finish).await.map(|row| row.try_get(0).ok())
@@ -278,10 +280,10 @@ impl Records {
 
             // A user that can track the timeline may write the table `versions`.
             let row = match self.timeline {
-                Some(_) => losses::expire(&self.database, EXPIRY_BATCH).await?,
+                Some(_) => earlier::expire(&self.database, EXPIRY_BATCH).await?,
                 None => self.database.call(&format!("expire({EXPIRY_BATCH})")).await?,
             };
-            let has_due_entries = journal::clean_up(&self.database).await?;
+            let has_due_entries = earlier::clean_up_journals(&self.database).await?;
             if row.try_get::<i32, _>(0)? < EXPIRY_BATCH && !has_due_entries {
                 return Ok(());
             }

@@ -23,7 +23,7 @@ pub struct PostgresSettings {
     /// The time for which a record is kept after its request has ended. The default is 24 h, and the maximum is 100 years.
     pub window: Duration,
     /// The maximum size of a recorded response. A larger one is sent to the caller, but a repeat gets `AlreadyCompleted`. The default
-    /// is 1 MiB.
+    /// is 1 MiB. It does not apply to durable methods.
     pub response_bytes_max: usize,
     /// The time for which a claim is valid without a renewal, between 1 s and 1 h. After a crash of a server, repeats wait up to this
     /// long. The default is 3 s, so that a call fails over within the default deadline.
@@ -41,7 +41,7 @@ pub struct PostgresSettings {
     /// [`commit`](crate::PostgresStore::commit)**: after a crash of PostgreSQL, a request can run again although
     /// [`is_rerun`](rpcnet::Context::is_rerun) returns false. It still commits only once.
     pub flush_claims: bool,
-    /// Declares that a failover of PostgreSQL loses no write, as with a synchronous standby. Open requests with steps and marked retries
+    /// Declares that a failover of PostgreSQL loses no write, as with a synchronous standby. Marked retries of earlier calls
     /// then continue after it. The default is `false`.
     ///
     /// **After a recovery to a point in time, or a failover to a standby that lags, call

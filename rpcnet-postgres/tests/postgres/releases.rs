@@ -1,15 +1,20 @@
 //! Tests with the databases that releases have written.
 
-#[path = "../../../rpcnet/fixtures/journals.rs"]
-#[expect(dead_code, reason = "the generator uses the rest")]
+#[path = "../../../rpcnet/fixtures/aliases.rs"]
+mod aliases;
+mod imported;
 mod journals;
-#[path = "../../../rpcnet/fixtures/orders.rs"]
-#[expect(dead_code, reason = "the generator uses the rest")]
+mod operator;
 mod orders;
 #[path = "../../../rpcnet/fixtures/payments.rs"]
 #[expect(dead_code, reason = "only `2b7d8f3` has further encodings")]
 mod payments;
+#[path = "../../fixtures/requests.rs"]
+mod requests;
 mod since_0_2_5;
+mod sources;
+#[path = "../../fixtures/steps.rs"]
+mod steps;
 
 use std::time::Duration;
 
@@ -181,6 +186,12 @@ async fn open_orders_of_71c31bd5_continue_from_their_journals() {
     );
 
     journals::check_retries(connect(&postgres, "journals").await).await;
+}
+
+/// Runs a worker until `work` ends. The end of its runtime then ends all its tasks.
+fn run_worker<T: Send>(work: impl AsyncFnOnce() -> T + Send) -> T {
+    let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work());
+    std::thread::scope(|scope| scope.spawn(run).join().unwrap())
 }
 
 async fn connect(postgres: &TestPostgres, namespace: &str) -> PostgresStore {

@@ -197,9 +197,10 @@ impl fmt::Debug for BoxedAppError {
     }
 }
 
+/// With `{:#}`, it also prints the causes.
 impl fmt::Display for AppError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        if f.alternate() { fmt::Debug::fmt(self, f) } else { f.write_str(&self.message) }
     }
 }
 

@@ -10,6 +10,14 @@ pub(crate) fn saturating_add(now: Instant, after: Duration) -> Instant {
     now + after.min(DURATION_MAX)
 }
 
+/// Returns the time `age` before `now`, or else the earliest `Instant`. On some systems, that is the start of the machine.
+pub fn saturating_sub(now: Instant, age: Duration) -> Instant {
+    let parts = std::iter::successors(Some(age), |part| (!part.is_zero()).then(|| *part / 2));
+
+    now.checked_sub(age)
+        .unwrap_or_else(|| parts.fold(now, |time, part| time.checked_sub(part).unwrap_or(time)))
+}
+
 /// Returns a timeout of 30 years for a setting of zero, which turns the timeout off.
 pub(crate) fn timeout_or_never(timeout: Duration) -> Duration {
     if timeout.is_zero() { DURATION_MAX } else { timeout.min(DURATION_MAX) }

@@ -184,7 +184,7 @@ impl Context {
         }
     }
 
-    /// Returns a copy for the handler of a durable method. Like a run without a caller, it has no metadata and is never cancelled.
+    /// Returns a copy for the handler of a durable method. Like a run without a caller, it has no metadata, and no caller cancels it.
     pub(crate) fn fork_without_metadata(&self) -> Self {
         let mut fork = self.fork(None);
         let inner = Arc::get_mut(&mut fork.inner).expect("a new fork has no clones");
@@ -538,7 +538,7 @@ impl Context {
         loop {
             // Both futures receive notifications from here on, so that a change after the check is not missed.
             let cancelled = self.original().cancel_notify.notified();
-            let attached_call_ended = self.running_request().map(KeyedExecution::attached_call_ended);
+            let attached_call_ended = self.running_request().and_then(KeyedExecution::attached_call_ended);
             if self.is_cancelled() {
                 return;
             }

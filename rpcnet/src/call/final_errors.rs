@@ -24,7 +24,7 @@ impl Context {
     /// |---|---|---|
     /// | each one after a nested write that may have run, and has no response | `OutcomeUnknown` | gets the same, or runs with `rerun` |
     /// | with `on_unknown = "rerun"`: an [`AppError`](crate::AppError), and each error after a nested call that did not run or a failed read | the error, or in a rerun `OutcomeUnknown` | runs |
-    /// | with `durable`: each one after a [step](Self::run_step) has started | `StepIncomplete` | waits for the next run |
+    /// | with `durable`: each one | `StepIncomplete` | waits for the next run |
     ///
     /// ```
     /// # use rpcnet::prelude::*;
@@ -41,9 +41,9 @@ impl Context {
     /// }
     /// ```
     ///
-    /// The mark applies only if the handler returns an equal error, so pass the value in the error type of the method. It is ignored
-    /// while a call of a step has no response, and before a rerun has reached the steps of earlier runs, because these can have taken
-    /// effect.
+    /// The mark applies only if the handler returns an equal error, so pass the value in the error type of the method. A durable
+    /// method ignores it while a [step](Self::run_step) has neither a value nor a recorded error, and before a rerun has reached the steps
+    /// of earlier runs, because these can have taken effect.
     #[must_use = "return the error, so that the request ends"]
     pub fn final_error<E: Serialize>(&self, error: E) -> E {
         if let Some(request) = self.running_request()

@@ -8,16 +8,20 @@ use tokio::sync::futures::Notified;
 use super::{FinalErrors, missing_results::MissingResults};
 use crate::base::Status;
 
-/// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
+/// The state of a keyed request while its handler runs. A durable method gets its own type back through [`Any`].
 pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Returns whether the request may have run before.
     fn is_rerun(&self) -> bool;
 
     /// Returns whether a repeated call waits for the result.
-    fn has_attached_calls(&self) -> bool;
+    fn has_attached_calls(&self) -> bool {
+        false
+    }
 
     /// Returns a future that completes when a repeated call of any request has stopped waiting.
-    fn attached_call_ended(&self) -> Notified<'_>;
+    fn attached_call_ended(&self) -> Option<Notified<'_>> {
+        None
+    }
 
     /// Returns the `ClaimedRecord` of a request whose record is in a store.
     fn store_record(&self) -> Option<&dyn Any>;
@@ -31,13 +35,9 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Warns if the handler cannot have the metadata of its call.
     fn handle_metadata_read(&self) {}
 
-    /// Returns an error if a success must not end the request now.
-    fn check_complete(&self) -> Result<(), Status> {
-        Ok(())
-    }
+    /// Notes that the handler has tried to run a step, although its method is not durable.
+    fn handle_misplaced_step(&self, _error: &Status) {}
 
-    /// Returns an error if an error must not end the request now.
-    fn check_error_is_final(&self) -> Result<(), Status> {
-        Ok(())
-    }
+    /// Returns an error if no result of the handler may end the request now.
+    fn check_may_end(&self) -> Result<(), Status>;
 }

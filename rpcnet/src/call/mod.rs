@@ -11,7 +11,7 @@
 //! | `request_ids`, `sent_requests`, `generated_ids`, `retry_history` | create request ids, and track their retries |
 //! | `execution_tracker`, `nested_outcome`, `nested_time` | show a layer or a handler whether its calls have run, and for how long |
 //! | `missing_results`, `final_errors`, `json_form` | show whether a keyed handler has decided its error |
-//! | `step_call` | passes a call to its step |
+//! | `step_call`, `step_index` | pass a call to its step |
 
 mod attempt;
 mod context;
@@ -35,6 +35,7 @@ mod response;
 mod retry_history;
 mod sent_requests;
 pub(crate) mod step_call;
+pub(crate) mod step_index;
 
 #[cfg(feature = "tower")]
 pub use self::execution_tracker::{BoxError, ResponseFuture};

@@ -478,8 +478,7 @@ mod tests {
         let send = |request_id| {
             let step = StepCall {
                 caller: OnBehalfOf::new("web"),
-                rejected_at: None,
-                step: None,
+                in_doubt_since: std::time::Instant::now(),
                 attempts: parking_lot::Mutex::default(),
             };
             let mut request = Request { request_id, ..Request::untyped("Bank/pay", "", CallOptions::new()) };

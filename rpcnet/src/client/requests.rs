@@ -54,7 +54,22 @@ pub(crate) struct Change {
 pub(crate) enum Action {
     Retry,
     Allow { step: String, with_new_id: bool },
+    Skip { step: String },
+    AcceptDroppedField,
     Cancel,
+}
+
+impl Action {
+    /// Returns the name of the action in the log.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Retry => "retry",
+            Self::Allow { .. } => "allow",
+            Self::Skip { .. } => "skip",
+            Self::AcceptDroppedField => "accept_dropped_field",
+            Self::Cancel => "cancel",
+        }
+    }
 }
 
 /// Lists, retries and cancels the open requests of durable methods, as the command `rpcnet requests` does.
@@ -135,25 +150,46 @@ impl<C: CallInvoker> RequestsClient<C> {
         self.change(id, Action::Retry).await
     }
 
-    /// Like [`retry`](Self::retry), and lets a [refused](crate::requests::RequestState::Refused) step run with its id. **Check
-    /// first in the data of its service that it has not taken effect.**
+    /// Like [`retry`](Self::retry), and lets a [refused](crate::requests::RequestState::Refused) step run with its id, or a
+    /// [new step](crate::requests::Obstacle::NewStep) start. **Check first in the data of its service that it has not taken effect**, also
+    /// under another name.
     ///
     /// # Errors
     ///
-    /// Also returns an error if the last run was not refused at this step, if the step
+    /// Also returns an error if the last run has not stopped at this step for one of these reasons, if the step
     /// [needs a new id](crate::requests::StepInfo::needs_new_id), or if a worker runs the request at this moment.
     pub async fn allow_step(&self, id: Uuid, step: &str) -> Result<RequestInfo, CallError> {
         self.change(id, Action::Allow { step: step.to_owned(), with_new_id: false }).await
     }
 
-    /// Like [`allow_step`](Self::allow_step), for a step whose service still refuses its id. With the new id, an outside provider cannot
-    /// recognize the first call either.
+    /// Like [`allow_step`](Self::allow_step), for a step whose service still refuses its id, or has recorded an error. With the new id,
+    /// an outside provider cannot recognize the first call either.
     ///
     /// # Errors
     ///
     /// Returns the errors of [`allow_step`](Self::allow_step).
     pub async fn allow_step_with_new_id(&self, id: Uuid, step: &str) -> Result<RequestInfo, CallError> {
         self.change(id, Action::Allow { step: step.to_owned(), with_new_id: true }).await
+    }
+
+    /// Like [`retry`](Self::retry), and lets the handler leave out a step that an earlier run has begun, and that has no value.
+    /// **Check first that it has not taken effect.**
+    ///
+    /// # Errors
+    ///
+    /// Also returns an error if the step has a value, or if the last run has not stopped because of a step that it has not reached.
+    pub async fn skip_step(&self, id: Uuid, step: &str) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::Skip { step: step.to_owned() }).await
+    }
+
+    /// Like [`retry`](Self::retry), and lets the handler ignore the unknown fields of the arguments or of the value at which its last run
+    /// has [stopped](crate::requests::Obstacle::DroppedField).
+    ///
+    /// # Errors
+    ///
+    /// Also returns an error if the last run has stopped for another reason.
+    pub async fn accept_dropped_field(&self, id: Uuid) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::AcceptDroppedField).await
     }
 
     /// Ends an open request. It starts no further step and cannot commit, and its callers get [`Reason::RequestCancelled`].
@@ -169,8 +205,8 @@ impl<C: CallInvoker> RequestsClient<C> {
     }
 
     async fn change(&self, id: Uuid, action: Action) -> Result<RequestInfo, CallError> {
-        // The step can have run and lost its response between two attempts.
-        let is_idempotent = !matches!(action, Action::Allow { .. });
+        // Between two attempts of a permission, a run can have met another obstacle.
+        let is_idempotent = matches!(action, Action::Retry | Action::Cancel);
         self.call(CHANGE_METHOD, is_idempotent, &Change { scope: self.scope.clone(), id, action }).await
     }
 

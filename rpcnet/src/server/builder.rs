@@ -10,7 +10,7 @@ use super::layers::{AuthorizeLayer, RouterService, ServerRequest};
 use super::{
     bind_error::{BindError, DuplicateMethod},
     deployment::{self, KeyedMethod},
-    keyed::durable::{check_store, prepare_store},
+    durable::{check_store, prepare_store},
     listen::open_ports::{OpenPort, PortKind},
     local::in_process::InProcessChannel,
     routing::{

@@ -15,7 +15,8 @@
 //! | `dispatcher/` | the path of each call: its purpose, the access rules, the layers, the queue and its start |
 //! | `worker_settings.rs`, `settings.rs` | the settings that an app and its node add, and those of the builder |
 //! | `layers/` | the tower layers of a server |
-//! | `keyed/` | recognizes retries, records responses, and replies to queries, reports and lookups. `durable/` continues open requests |
+//! | `durable/` | stores the requests of durable methods, runs their steps, and continues them without their callers |
+//! | `keyed/` | recognizes retries, records responses, and replies to queries, reports and lookups |
 //! | `call/` | verifies the caller that a gateway names, polls a handler, and detaches a call from its client |
 //! | `full_limits.rs` | finds the callers that hold a full limit |
 //! | `routing/` | the methods, with their handlers, access rules, versions and kinds of limit |
@@ -29,6 +30,7 @@ pub(crate) mod call;
 mod defaults;
 pub(crate) mod deployment;
 mod dispatcher;
+pub(crate) mod durable;
 pub(crate) mod full_limits;
 pub(crate) mod handle;
 pub(crate) mod keyed;

@@ -10,8 +10,8 @@ use super::{
     bind_error::BindError,
     defaults,
     deployment::{self, KeyedMethod},
+    durable::{check_store, prepare_store},
     handle::ServerHandle,
-    keyed::durable::{check_store, prepare_store},
     listen::{accept::AcceptLoop, open_ports::OpenPort, starting::StartingListener},
     local::own_port::OwnPort,
     routing::{

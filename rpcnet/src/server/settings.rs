@@ -9,10 +9,8 @@ use super::{
     admission::Admission,
     call::gateways::TrustedGateways,
     defaults,
-    keyed::{
-        durable::OperatorMethods,
-        node::{DurableHost, ServerNode},
-    },
+    durable::OperatorMethods,
+    keyed::node::{DurableHost, ServerNode},
     routing::method_limits::MethodLimits,
 };
 use crate::{

@@ -4,7 +4,7 @@
 
 mod data_loss;
 mod deployments;
-mod orders;
+mod lossless;
 mod outages;
 mod ownership;
 mod payments;

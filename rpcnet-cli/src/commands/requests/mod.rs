@@ -56,9 +56,11 @@ pub(super) fn command() -> Command {
         .group(ArgGroup::new("requests").args(["ID", "all"]).required(true))
         .args(filter_arguments().map(|argument| argument.conflicts_with("ID")))
         .arg(
-            arg!(--allow <STEP> "Lets this refused step run. Check first that it has not taken effect")
-                .conflicts_with("all"),
+            arg!(--allow <STEP> "Lets this refused or new step run. Check first that it has not taken effect"),
         )
+        .arg(arg!(--skip <STEP> "Lets the handler leave out this begun step. Check first that it has not taken effect"))
+        .arg(arg!(--"accept-dropped-field" "Lets the handler ignore the stored fields that its error names"))
+        .group(ArgGroup::new("permission").args(["allow", "skip", "accept-dropped-field"]).conflicts_with("all"))
         .arg(
             arg!(--"new-id" "Gives the allowed step a new id, if its service still refuses the old one")
                 .requires("allow")
@@ -144,16 +146,23 @@ async fn act_on_one(
 ) -> rpcnet::Result<ExitCode> {
     let (client, found) = stores.locate(id).await?;
 
-    let (request, outcome) = match (action, value(arguments, "allow")) {
-        ("cancel", _) => (client.cancel(id).await?, Some("is cancelled; nothing was undone")),
-        ("retry", None) => (client.retry(id).await?, Some("runs again now")),
-        ("retry", Some(step)) => {
+    let (request, outcome) = match action {
+        "cancel" => (client.cancel(id).await?, Some("is cancelled; nothing was undone")),
+        "retry" if let Some(step) = value(arguments, "allow") => {
             let request = match arguments.get_flag("new-id") {
                 true => client.allow_step_with_new_id(id, step).await?,
                 false => client.allow_step(id, step).await?,
             };
             (request, Some("runs again now, with that step; check with `show` that it is not refused again"))
         }
+        "retry" if let Some(step) = value(arguments, "skip") => {
+            (client.skip_step(id, step).await?, Some("runs again now, and can end without that step"))
+        }
+        "retry" if arguments.get_flag("accept-dropped-field") => (
+            client.accept_dropped_field(id).await?,
+            Some("runs again now, without the fields that its handler lacks"),
+        ),
+        "retry" => (client.retry(id).await?, Some("runs again now")),
         _ => (found, None),
     };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::requests::{RequestInfo, RequestState, StepInfo, StepState};
+use rpcnet::requests::{Obstacle, RequestInfo, RequestState, StepInfo, StepState};
 use rpcnet_cluster::status::rough_age;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -29,6 +29,7 @@ pub(super) struct JsonRequest<'a> {
     crashes: u32,
     step: Option<&'a str>,
     error: Option<&'a str>,
+    obstacle: Option<Obstacle>,
     cancelled_by: Option<&'a str>,
     trace: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,6 +72,7 @@ impl<'a> JsonRequest<'a> {
             crashes: request.crashes,
             step: request.step.as_deref(),
             error: request.error.as_deref(),
+            obstacle: request.obstacle,
             cancelled_by: request.cancelled_by.as_deref(),
             trace: request.trace.as_deref(),
             arguments: raw(&request.arguments),
@@ -146,6 +148,7 @@ fn steps(steps: &[StepInfo]) {
             StepState::Failed => plain("failed"),
             StepState::Unanswered => Tone::Warning.text("unanswered"),
             StepState::Started => Tone::Warning.text("started"),
+            StepState::Optional => plain("optional"),
             _ => plain("unknown"),
         };
         let id = step.id.map(|id| id.to_string()).unwrap_or_default();
@@ -173,17 +176,49 @@ fn advice(request: &RequestInfo) -> Option<String> {
             "a step that is not done may have had an effect, or still be running: check {} before you undo the request",
             units::list(in_doubt)
         )),
+        RequestState::Waiting => advice_for_other_code(request),
         _ => None,
     }
 }
 
-fn advice_for_refusal(request: &RequestInfo) -> String {
-    // The name of the step comes from the network, and an operator pastes the line into a shell.
+fn advice_for_other_code(request: &RequestInfo) -> Option<String> {
+    let (id, name) = (id_of(request), step_for_shell(request));
+    let has_effect =
+        |step: &StepInfo| Some(&step.name) == request.step.as_ref() && step.state == StepState::Done;
+
+    let otherwise = match request.obstacle? {
+        Obstacle::NewStep => {
+            format!(
+                "\nOtherwise, if no step above has its effect under another name: rpcnet requests retry {id} --allow='{name}'"
+            )
+        }
+        Obstacle::UnreachedStep if !request.steps.iter().any(has_effect) => {
+            format!(
+                "\nOtherwise, if the step has not taken effect: rpcnet requests retry {id} --skip='{name}'"
+            )
+        }
+        Obstacle::DroppedField => {
+            format!(
+                "\nOtherwise, if the request is right without the field: rpcnet requests retry {id} --accept-dropped-field"
+            )
+        }
+        _ => String::new(),
+    };
+    Some(format!(
+        "the handler does not fit this request. Deploy code that does, and the workers finish it.{otherwise}"
+    ))
+}
+
+/// The name of the step comes from the network, and an operator pastes the line into a shell.
+fn step_for_shell(request: &RequestInfo) -> &str {
     let is_plain = |name: &&str| {
         name.chars().all(|character| character.is_alphanumeric() || "_-.:/ ".contains(character))
     };
-    let name = request.step.as_deref().filter(is_plain).unwrap_or("STEP");
+    request.step.as_deref().filter(is_plain).unwrap_or("STEP")
+}
 
+fn advice_for_refusal(request: &RequestInfo) -> String {
+    let name = step_for_shell(request);
     let step = request.steps.iter().find(|step| Some(&step.name) == request.step.as_ref());
     let ending = if step.is_some_and(|step| step.needs_new_id) {
         " --new-id"

@@ -151,11 +151,7 @@ impl Stores {
             .into());
         }
         let place = if self.unreadable.is_empty() { "" } else { " in the stores that were read" };
-        let missing = || {
-            format!(
-                "request {id} is not open{place}: it has its result, has started no step, or has never arrived"
-            )
-        };
+        let missing = || format!("request {id} is not open{place}: it has its result, or has never arrived");
         Ok(found.pop().ok_or_else(missing)?)
     }
 

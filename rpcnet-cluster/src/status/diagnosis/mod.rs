@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-pub use self::{requests::rough_age, server::long_queue};
 pub(super) use self::{
-    requests::{open_requests, unfinished_requests},
+    requests::open_requests,
     server::{failing_method, store_problem},
 };
+pub use self::{requests::rough_age, server::long_queue};
 use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
 use crate::{
     base::{DRAINING_TAG, LEAVING_TAG, NOT_READY_TAG},

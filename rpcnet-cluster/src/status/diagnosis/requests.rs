@@ -1,22 +1,10 @@
-//! The problems of requests with steps that have no result.
+//! The problems of durable requests that have no result.
 
 use std::time::Duration;
 
 use rpcnet::workspace::OpenSummary;
 
 use super::Problem;
-
-pub(in crate::status) fn unfinished_requests(method: &str, count: usize) -> Problem {
-    let requests = if count == 1 { "request" } else { "requests" };
-    Problem::warning(
-        "unfinished_requests",
-        format!(
-            "has left {count} {requests} to {method} unfinished in the last 10 min, after a step with an effect"
-        ),
-        "let their original callers retry them, unless another worker has finished them; its log has each caller and id under \
-         `rpcnet::steps`. Do not send them yourself: the same id from another identity is a new request, whose steps run again",
-    )
-}
 
 /// Returns `None` if all open requests of the method are in their first run.
 pub(in crate::status) fn open_requests(summary: &OpenSummary) -> Option<Problem> {

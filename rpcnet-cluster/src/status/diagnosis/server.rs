@@ -11,7 +11,7 @@ use rpcnet::{
 
 use super::{
     CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients, list_names,
-    requests::{open_requests, unfinished_requests},
+    requests::open_requests,
     states::{certificate_problem, full_limit, node_problems},
 };
 use crate::status::FullStore;
@@ -62,7 +62,6 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
         problems.extend(server.full_limits.iter().map(full_limit));
         problems.extend(node_problems(server));
         problems.extend(store_problem(server));
-        problems.extend(server.unfinished.iter().map(|(method, count)| unfinished_requests(method, *count)));
         problems.extend(server.open_requests.iter().filter_map(open_requests));
         problems.extend(certificate_problem(server));
     }

@@ -1,19 +1,12 @@
 //! Tests with the records, the journals and the durable requests that `90640fc8` has written.
 
-#[path = "../../../fixtures/requests.rs"]
-#[expect(dead_code, reason = "the generator uses the rest")]
-mod requests;
-#[path = "../../../../rpcnet/fixtures/steps.rs"]
-#[expect(dead_code, reason = "the generator uses the rest")]
-mod steps;
-
 use rpcnet_postgres::{
     PostgresSettings,
     sqlx::{self, AssertSqlSafe, PgPool},
     test_server::TestPostgres,
 };
 
-use super::{assert_replays, connect, journals, read_fixture};
+use super::{assert_replays, connect, journals, read_fixture, requests, run_worker, steps};
 
 const RELEASE: &str = "90640fc8";
 
@@ -78,4 +71,52 @@ async fn durable_requests_of_90640fc8_continue_from_each_state() {
 
     let store = connect(&postgres, "requests").await;
     requests::check(store, &read_fixture(RELEASE, "requests.txt")).await.unwrap();
+}
+
+/// After a rollback, a worker of that release would not see the steps of a converted request, and would run them again.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_functions_of_90640fc8_leave_converted_requests_alone() {
+    let postgres = restore("requests").await;
+    let sql = |statements: &str| postgres.sql(&format!("SET search_path = rpcnet_requests; {statements}"));
+    sql("UPDATE requests SET run_at = now() WHERE run_at > now()");
+
+    run_worker(async || {
+        let store = connect(&postgres, "requests").await;
+        requests::run_due_orders(store, &read_fixture(RELEASE, "requests.txt")).await.unwrap();
+    });
+
+    // The held orders have had no run of this release, so they still belong to the earlier one.
+    let open = "SELECT request_id FROM open_requests WHERE method = 'Orders/place'";
+    let held = sql(&format!("{open} AND run_at IS NULL ORDER BY 1"));
+    assert_eq!((held.lines().count(), sql(open).lines().count()), (4, 8));
+
+    sql("UPDATE records SET ends_at = now() WHERE state = 'running'; TRUNCATE renewals; \
+         UPDATE requests SET run_at = now() WHERE id IN (SELECT id FROM open_requests)");
+
+    let taken = "SELECT (taken.request).request_id \
+        FROM (SELECT DISTINCT method_id FROM requests WHERE method = 'Orders/place') AS methods, generate_series(0, 2) AS lane, \
+        take_requests('prod', method_id, lane, 100, 1000, '1 hour', '1 day') AS taken ORDER BY 1";
+    assert_eq!(sql(taken), held);
+
+    let claimed = "SELECT q.request_id FROM open_requests q JOIN records r USING (id), record_store s, \
+        claim(s.secret, r.id, r.fingerprint, r.value_fingerprint, 7, true, '1 hour', '1 day') AS claimed \
+        WHERE claimed.result IN ('run', 'rerun') ORDER BY 1";
+    assert_eq!(sql(claimed), held);
+    assert_eq!(sql("SELECT count(*) FROM records WHERE token = 7"), "4");
+}
+
+/// Keeps the generator ready for the next release.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn durable_requests_of_this_release_continue_from_each_state() {
+    let postgres = TestPostgres::spawn();
+    let cards =
+        run_worker(async || requests::record(&postgres, connect(&postgres, "requests").await).await.unwrap());
+
+    postgres.sql(
+        "SET search_path = rpcnet_requests; UPDATE records SET ends_at = now() WHERE state = 'running'; TRUNCATE renewals; \
+         UPDATE requests SET run_at = now() WHERE run_at > now()",
+    );
+    requests::check(connect(&postgres, "requests").await, &cards).await.unwrap();
 }

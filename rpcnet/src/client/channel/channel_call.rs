@@ -492,8 +492,8 @@ impl<'a> ChannelCall<'a> {
         let prior = PriorAttempt::merge(PriorAttempt::merge(own, declared), self.request.prior_attempt);
         let mut retry = build_retry_head(StepCall::attempts_to_cover(self.request, prior), now)?;
 
-        let was_step_rejected = self.request.options.step().is_some_and(|step| step.rejected_at.is_some());
-        let has_unknown_age = !was_step_rejected && history.is_untraceable(tracking_id);
+        // A step has its age from the store of its request.
+        let has_unknown_age = self.request.options.step().is_none() && history.is_untraceable(tracking_id);
         if has_unknown_age || own.is_some_and(|own| own.sent_to_other_target) {
             // A shared store accepts retries from other processes, but not if they are older than its records.
             retry.first_attempt_age = Duration::MAX;

@@ -20,7 +20,7 @@ use tracing::debug;
 pub(crate) use self::fallback::FallbackReason;
 use super::{
     Codec, CodecError,
-    any_value::{AnyValue, BoxedValue, unbox},
+    any_value::{AnyValue, BoxedValue, ReadBoxed, read_boxed, unbox},
     bincode::{
         self,
         encoder::{Shape, ShapeCheck},
@@ -331,25 +331,9 @@ impl Layout {
         message: &[u8],
         unknown: UnknownFields,
     ) -> Result<BoxedValue, CodecError> {
-        let read = traced.deserialize;
-        let decode = move |message: &[u8], parameters: Option<Parameters<'_>>| match parameters
-            .filter(|_| message.starts_with(plain::PREFIX))
-        {
-            Some(parameters) => plain::decode_boxed(read, message, parameters),
-            None => {
-                let (value, coverage) = dropped::decode_boxed(read, message, parameters)?;
-                if unknown == UnknownFields::Reject && !coverage.is_complete {
-                    plain::unknown::check(read, message, parameters, &*value, coverage.skipped_field)?;
-                }
-                Ok(value)
-            }
-        };
-        let discard =
-            move |message: &[u8], parameters: Option<Parameters<'_>>| drop(decode(message, parameters));
-
         let decoded = match Codec::of_message(message) {
             Codec::Bincode => (traced.decode_bincode)(message),
-            _ => backtracking::guard((traced.name)(), message, self.parameters(), decode, discard),
+            _ => decode_with_names((traced.name)(), traced.deserialize, message, self.parameters(), unknown),
         };
         decoded.inspect_err(|_| self.handle_undecodable())
     }
@@ -444,5 +428,37 @@ pub(crate) fn original_message(message: &[u8]) -> Cow<'_, [u8]> {
 mod fallback_tests;
 #[cfg(test)]
 mod portable_tests;
+/// Decodes a value in JSON that has no layout, such as that of a step.
+pub(crate) fn decode_json<T: Serialize + DeserializeOwned + 'static>(
+    message: &[u8],
+    unknown: UnknownFields,
+) -> Result<T, CodecError> {
+    unbox(decode_with_names(std::any::type_name::<T>(), read_boxed::<T>, message, None, unknown))
+}
+
+fn decode_with_names(
+    type_name: &'static str,
+    read: ReadBoxed,
+    message: &[u8],
+    parameters: Option<Parameters<'_>>,
+    unknown: UnknownFields,
+) -> Result<BoxedValue, CodecError> {
+    let decode = move |message: &[u8], parameters: Option<Parameters<'_>>| match parameters
+        .filter(|_| message.starts_with(plain::PREFIX))
+    {
+        Some(parameters) => plain::decode_boxed(read, message, parameters),
+        None => {
+            let (value, coverage) = dropped::decode_boxed(read, message, parameters)?;
+            if unknown == UnknownFields::Reject && !coverage.is_complete {
+                plain::unknown::check(read, message, parameters, &*value, coverage.skipped_field)?;
+            }
+            Ok(value)
+        }
+    };
+    let discard = move |message: &[u8], parameters: Option<Parameters<'_>>| drop(decode(message, parameters));
+
+    backtracking::guard(type_name, message, parameters, decode, discard)
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,15 @@
 //! The places of records: the table in memory, and the stores on disk and in Redis.
 //!
-//! `table` has the records of a server without a store, and `memory` the open requests of tests and development. `batches` lets concurrent
-//! operations share a round trip, `url` reads the settings of a store, and `window` requires one of them.
+//! `table` has the records of a server without a store. `batches` lets concurrent operations share a round trip,
+//! `url` reads the settings of a store, and `window` requires one of them.
+//! `export` reads a whole store for the move to PostgreSQL, in the types of `exported`.
 
 #[cfg(feature = "__store_url")]
 pub(super) mod batches;
-pub(super) mod memory;
+#[cfg(all(feature = "redb", feature = "redis"))]
+pub(super) mod export;
+#[cfg(all(feature = "redb", feature = "redis"))]
+pub(super) mod exported;
 #[cfg(feature = "redb")]
 pub(super) mod redb;
 #[cfg(feature = "redis")]

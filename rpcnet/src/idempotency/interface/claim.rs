@@ -31,8 +31,7 @@ pub struct Claim {
     pub former_fingerprint: Option<Fingerprint>,
     /// The key of the hashes above. It differs from that of the store if the store was created anew in the meantime.
     pub(crate) secret: HashSecret,
-    /// For a retry: the time from the first attempt to `received_at`.
-    pub(crate) age_at_arrival: Option<Duration>,
+    pub(crate) earlier_attempts: EarlierAttempts,
     pub(crate) received_at: Instant,
     /// For a retry: whether an earlier attempt may have reached another process.
     pub may_have_run_elsewhere: bool,
@@ -41,13 +40,18 @@ pub struct Claim {
     /// Whether a record with an unknown outcome yields [`ClaimResult::OutcomeUnknown`] despite `rerun_on_unknown`. The server claims
     /// again without it once the holder has had time to renew. If a store ignores it, its own stalls can cause reruns.
     pub defers_takeover: bool,
-    /// Whether the request is a [step](crate::Context::run_step). A full store with journals should accept some further steps, because their
-    /// requests hold its room until they have finished.
+    /// Whether a [step](crate::Context::run_step) has made the call.
     pub is_step: bool,
-    /// Whether the method is durable, so that the record must not expire while its request is open. Only a store with such requests
-    /// gets this.
-    #[doc(hidden)]
-    pub is_durable: bool,
+}
+
+/// The attempts before a claim. They decide whether a request without a record counts as new.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EarlierAttempts {
+    None,
+    /// The first one had this age when the call arrived. The request is new if the records reach back that far.
+    Since(Duration),
+    /// No missing record proves that the request is new.
+    OfUnknownAge,
 }
 
 impl Claim {
@@ -61,7 +65,18 @@ impl Claim {
     /// Call this after you have read the store's clock. An earlier result makes the first attempt look younger than a
     /// record that the store has removed, and the request runs twice.
     pub fn first_attempt_age(&self) -> Option<Duration> {
-        self.age_at_arrival.map(|age| age.saturating_add(self.received_at.elapsed()))
+        match self.earlier_attempts {
+            EarlierAttempts::None => None,
+            EarlierAttempts::Since(age) => Some(age.saturating_add(self.received_at.elapsed())),
+            EarlierAttempts::OfUnknownAge => Some(Duration::MAX),
+        }
+    }
+
+    /// Notes that the request has a record. It must not run as a new one if the store loses that meanwhile.
+    pub(crate) fn handle_record_found(&mut self) {
+        if self.earlier_attempts == EarlierAttempts::None {
+            self.earlier_attempts = EarlierAttempts::Since(Duration::ZERO);
+        }
     }
 }
 

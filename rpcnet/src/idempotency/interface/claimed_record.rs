@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::record_store::RecordStore;
 use crate::{
-    call::{Context, KeyedExecution},
+    call::Context,
     idempotency::values::{RecordId, RequestOutcome, StoreError},
 };
 
@@ -31,11 +31,19 @@ pub struct ClaimedRecord {
     reported: Arc<Mutex<Option<RequestOutcome>>>,
     /// Whether the handler has got the record, and so may have committed it.
     is_taken: Arc<AtomicBool>,
+    is_durable: bool,
 }
 
 impl ClaimedRecord {
     pub(crate) fn new(record: RecordId, fence: u64, store_secret: [u8; 16]) -> Self {
-        Self { record, fence, store_secret, reported: Arc::default(), is_taken: Arc::default() }
+        Self {
+            record,
+            fence,
+            store_secret,
+            reported: Arc::default(),
+            is_taken: Arc::default(),
+            is_durable: false,
+        }
     }
 
     /// Returns the record of the request that the handler with this context runs.
@@ -43,32 +51,27 @@ impl ClaimedRecord {
     /// # Errors
     ///
     /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`. Returns
-    /// [`StoreError::Unavailable`] while a [step](crate::Context::run_step) has no response, and before a rerun has come as far as the
-    /// effects of earlier runs. An `Err` that is committed there would refuse a paid order for good.
+    /// [`StoreError::Unavailable`] while a [step](crate::Context::run_step) has no value, and before a rerun has reached the steps of
+    /// earlier runs. An `Err` that is committed there would refuse a paid order for good.
     pub fn from_context(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
-        context
-            .running_request()
-            .map_or(Ok(()), KeyedExecution::check_error_is_final)
-            .map_err(StoreError::unavailable)?;
-        Self::take(context, store)
-    }
-
-    /// Returns the record for the commit of an `Ok`, also if the handler no longer has the last steps of an earlier run.
-    ///
-    /// # Errors
-    ///
-    /// Otherwise the same as for [`from_context`](Self::from_context).
-    pub fn for_success(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
-        context
-            .running_request()
-            .map_or(Ok(()), KeyedExecution::check_complete)
-            .map_err(StoreError::unavailable)?;
-        Self::take(context, store)
-    }
-
-    fn take(context: &Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
         let record = Self::of_handler(context).filter(|record| record.store_secret == store.secret());
-        record.inspect(|record| record.mark_taken()).cloned().ok_or(StoreError::ForeignContext)
+        let (Some(record), Some(request)) = (record, context.running_request()) else {
+            return Err(StoreError::ForeignContext);
+        };
+
+        request.check_may_end().map_err(StoreError::unavailable)?;
+        record.mark_taken();
+        Ok(record.clone())
+    }
+
+    /// Returns whether the method is durable, so that its response must be stored at any size. For `rpcnet-postgres`.
+    #[doc(hidden)]
+    pub fn is_durable(&self) -> bool {
+        self.is_durable
+    }
+
+    pub(crate) fn of_durable_method(self) -> Self {
+        Self { is_durable: true, ..self }
     }
 
     pub(crate) fn of_handler(context: &Context) -> Option<&Self> {

@@ -1,40 +1,70 @@
-//! The part of a store that keeps the open requests of durable methods. It is not part of the API.
+//! The part of a store that keeps the requests of durable methods, and their steps. It is not part of the API.
 //!
-//! A request is *open* from the [write](super::JournalEntry::opens) before its first step until its record has a response.
+//! A request is *open* from its [first claim](DurableStore::open) until its record has a response.
 
 use std::time::Duration;
 
 use super::{
-    open_request::{Demand, EndedRequest, NextRun, OpenRequest},
+    claim::Claim,
+    open_request::{ClaimedRequest, DurableRequest, FoundRequest, Opened},
     request_rows::{OpenSummary, RequestQuery, RequestRow},
+    runs::Demand,
+    step_rows::{EarlierJournal, StepRow, StepWrite, Written},
 };
 use crate::idempotency::values::{RecordId, StoreFuture};
 
 /// The least time for which the result of a durable request is kept. Its caller may have left, and returns later than others.
 pub const DURABLE_RESULT_KEPT_MIN: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Stores open requests, and the times of their next runs.
+/// Stores durable requests, their steps, and the times of their next runs.
 ///
-/// The record of an open request must not expire. It then has its response for the window, and at least for
-/// [`DURABLE_RESULT_KEPT_MIN`].
+/// The record of an open request must not expire, and [`RecordStore::claim`](super::RecordStore::claim) must not take it over. The
+/// request, its steps and its response then stay for the window, and at least for [`DURABLE_RESULT_KEPT_MIN`].
 pub trait DurableStore: Send + Sync {
-    /// Creates the table of the requests, if it is missing. A server without durable methods never calls it.
+    /// Creates the tables, if they are missing. A server without durable methods never calls it.
     fn prepare(&self) -> StoreFuture<'_, ()>;
 
-    /// Returns the request of a record, if it is open.
-    fn find_open(&self, record: RecordId) -> StoreFuture<'_, Option<OpenRequest>>;
-
-    /// Returns the arguments of a request that was open, as long as its record has its response. A retry with another version of them
-    /// is compared with these.
-    fn find_ended(&self, record: RecordId) -> StoreFuture<'_, Option<EndedRequest>>;
-
-    /// Returns the open requests of `cluster` that are due and have no valid claim, those with the earliest time first.
+    /// Stores a new request together with its claim. The next write that waits for the disk also covers this one.
     ///
-    /// They are due again after one lease, so other workers get other ones meanwhile. Only the claim of a request excludes these.
-    fn take_due<'a>(&'a self, cluster: &'a str, demands: &'a [Demand]) -> StoreFuture<'a, Vec<OpenRequest>>;
+    /// `adopts` is the fence of a record that a method without `durable` has left unfinished. The request then takes that record over.
+    fn open<'a>(
+        &'a self,
+        claim: &'a Claim,
+        request: &'a DurableRequest,
+        adopts: Option<u64>,
+    ) -> StoreFuture<'a, Opened>;
 
-    /// Sets the next run of a request. Changes nothing if the request waits for an operator.
-    fn schedule<'a>(&'a self, record: RecordId, next: &'a NextRun) -> StoreFuture<'a, ()>;
+    /// Returns the state of a request id, or `None` if it is unknown.
+    fn find(&self, record: RecordId, with_arguments: bool) -> StoreFuture<'_, Option<FoundRequest>>;
+
+    /// Claims the open requests of `cluster` that are due, those with the earliest time first.
+    ///
+    /// Without `takes_expired`, it leaves each request whose last run has not reported its end.
+    fn take_due<'a>(
+        &'a self,
+        cluster: &'a str,
+        demands: &'a [Demand],
+        takes_expired: bool,
+    ) -> StoreFuture<'a, Vec<ClaimedRequest>>;
+
+    /// Claims an open request, even if it is not due. Returns `None` if it runs or has ended.
+    fn take(&self, record: RecordId) -> StoreFuture<'_, Option<ClaimedRequest>>;
+
+    /// Writes steps in one transaction. A write can be repeated, and can arrive after a later one of its claim.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Fenced`](crate::store::StoreError::Fenced) if the claim was released, taken over or cancelled.
+    fn write<'a>(&'a self, write: &'a StepWrite) -> StoreFuture<'a, Written>;
+
+    /// Returns the steps of a request in their order, or `None` if they are in a [journal](Self::read_journal).
+    fn read_steps(&self, record: RecordId) -> StoreFuture<'_, Option<Vec<StepRow>>>;
+
+    /// Returns the journal in which an earlier release has kept the steps of a request.
+    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, EarlierJournal>;
+
+    /// Removes the requests whose results have expired.
+    fn sweep(&self) -> StoreFuture<'_, ()>;
 
     /// Counts the open requests of `cluster`, for each method that has any.
     fn summarize<'a>(&'a self, cluster: &'a str) -> StoreFuture<'a, Vec<OpenSummary>>;
@@ -42,11 +72,9 @@ pub trait DurableStore: Send + Sync {
     /// Returns the matching requests in the order of their positions. Returns none if the table is missing, and does not create it.
     fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>>;
 
-    /// Puts an open request at the front of its lane, and clears its crashes and its refusal. Returns false if it is not open.
+    /// Puts an open request at the front of its lane, and clears its crashes and its obstacle. Returns false if it is not open.
     fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool>;
 
     /// Raises the fence of an open request, and gives its record the response of a cancellation. Returns false if it is not open.
-    ///
-    /// The request stays listed with the entries of its journal, for as long as a result is kept.
     fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool>;
 }

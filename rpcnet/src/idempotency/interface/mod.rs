@@ -3,22 +3,28 @@
 mod claim;
 mod claimed_record;
 mod durable_store;
-mod journal_store;
 mod open_request;
 mod ownership;
 mod record_store;
 mod request_rows;
+mod runs;
+mod step_rows;
 
+pub(super) use self::claim::EarlierAttempts;
 #[cfg(feature = "redis")]
 pub(super) use self::record_store::FINISH_TIMEOUT_DEFAULT;
 pub use self::{
     claim::{Claim, ClaimResult, RecordState},
     claimed_record::ClaimedRecord,
     durable_store::{DURABLE_RESULT_KEPT_MIN, DurableStore},
-    journal_store::{JournalEntry, JournalStore},
-    open_request::{Demand, DurableRequest, EndedRequest, Lane, NextRun, OpenRequest, RunHistory, Stop},
+    open_request::{ClaimedRequest, DurableRequest, FoundRequest, FoundState, Opened},
     ownership::Ownership,
     record_store::RecordStore,
     request_rows::{ListPosition, OVERDUE_AFTER, OpenSummary, RequestQuery, RequestRow},
+    runs::{Demand, Lane, NextRun, RunHistory, Stop},
+    step_rows::{
+        CallState, EarlierJournal, RequestFacts, StepCallMark, StepRow, StepValue, StepWrite, WriteKind,
+        Written,
+    },
 };
 pub use super::values::StoreFuture;

@@ -1,10 +1,18 @@
-//! An open request of a durable method, and its runs. Not part of the API.
+//! A request of a durable method, as its store gets and returns it. Not part of the API.
 
 use std::{fmt, time::Duration};
 
 use uuid::Uuid;
 
-use crate::{base::TraceContext, idempotency::values::share_owner, transport::Identity};
+use super::{
+    runs::{RunHistory, Stop},
+    step_rows::{RequestFacts, StepRow},
+};
+use crate::{
+    base::{MethodId, TraceContext},
+    idempotency::values::{RecordId, RequestKey, StoreError, StoredResponse, share_owner},
+    transport::Identity,
+};
 
 /// All that each run of a durable request gets. It has no token and no metadata.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,6 +40,11 @@ impl DurableRequest {
     pub fn caller(&self) -> Option<&str> {
         share_owner(self.owner.as_ref())
     }
+
+    pub(crate) fn key(&self) -> RequestKey<'_> {
+        let method = MethodId::from_bits(self.method_id);
+        RequestKey { caller: self.owner.as_ref(), method, request_id: self.request_id }
+    }
 }
 
 /// Omits the arguments, because programs log their `Context`.
@@ -44,105 +57,69 @@ impl fmt::Debug for DurableRequest {
     }
 }
 
-/// A request that has started a step, and has no result.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OpenRequest {
+/// The reply of a store to a new request.
+#[derive(Debug, Clone)]
+pub enum Opened {
+    /// The request is stored, and this is the fence of its first run.
+    Claimed(u64),
+    /// The request id has a record or a request.
+    Exists,
+    /// There is no record, but the retry is so old that its record may have been removed.
+    MaybeForgotten,
+    /// The store has no room.
+    Full,
+    /// The store has failed, and has certainly not stored the request.
+    NotStored(StoreError),
+}
+
+/// An open request with a new claim.
+#[derive(Debug, Clone)]
+pub struct ClaimedRequest {
+    /// Its record.
+    pub record: RecordId,
+    /// The fence of the claim.
+    pub fence: u64,
     /// Its method, caller and arguments.
     pub request: DurableRequest,
-    /// The fingerprint and the value fingerprint of its record.
-    pub fingerprints: [u128; 2],
-    /// The time until its next run, or `None` if it waits for an operator.
-    pub run_in: Option<Duration>,
-    /// See [`NextRun`].
+    /// Its runs so far.
     pub history: RunHistory,
-    /// Whether [`take_due`](super::DurableStore::take_due) has just found that the claim of a run has expired, and has counted that crash.
-    pub has_new_crash: bool,
-}
-
-/// A request that was open, and has its result.
-#[derive(Clone)]
-pub struct EndedRequest {
-    /// See [`DurableRequest::arguments`].
-    pub arguments: String,
-    /// See [`OpenRequest::fingerprints`].
-    pub fingerprints: [u128; 2],
-}
-
-/// The ends of the earlier runs of a request.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RunHistory {
-    /// The number of runs that have ended without a result.
-    pub failures: u32,
-    /// The number of runs in a row whose worker has stopped.
-    pub crashes: u32,
-    /// The time since its first step. A store only returns it.
-    pub age: Duration,
-    /// The lane in which it waits.
-    pub lane: Lane,
-}
-
-/// The requests of one method that wait for their runs together. A backlog in one lane does not delay the others.
-///
-/// With one lane, 10 000 requests that wait for a deployment would delay an order whose worker has just crashed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
-    /// No run has failed, so the request is due only after a crash. Stores keep these numbers.
-    #[default]
-    Unfailed = 0,
-    /// Its runs have failed for a short time.
-    Recent = 1,
-    /// Its runs have failed for a long time.
-    Lasting = 2,
-}
-
-impl Lane {
-    /// In the order of their numbers.
-    pub const ALL: [Self; 3] = [Self::Unfailed, Self::Recent, Self::Lasting];
-}
-
-/// The requests that a worker can start now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Demand {
-    /// See [`DurableRequest::method_id`].
-    pub method_id: u64,
-    /// The lane of the requests.
-    pub lane: Lane,
-    /// Their maximum number.
-    pub room: usize,
-}
-
-impl Demand {
-    /// Returns whether a request has this method and this lane.
-    pub fn includes(&self, open: &OpenRequest) -> bool {
-        (self.method_id, self.lane) == (open.request.method_id, open.history.lane)
-    }
-}
-
-/// The state of a request after a run without a result.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NextRun {
-    /// The time until the next run, or `None` if the request must wait for an operator.
-    pub run_in: Option<Duration>,
-    /// The runs so far.
-    pub history: RunHistory,
-    /// The step and the error at which the run has stopped.
+    /// The end of its last failed run.
     pub stop: Stop,
+    /// Whether the last run has not reported its end. `history` includes that crash.
+    pub has_crashed: bool,
+    /// See [`RequestFacts`].
+    pub facts: RequestFacts,
+    /// Its steps in their order, or `None` if they need a [read](super::DurableStore::read_steps) of their own.
+    pub steps: Option<Vec<StepRow>>,
 }
 
-/// The end of a run without a result, for operators.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stop {
-    /// The step at which the run has stopped, if that is known.
-    pub step: Option<String>,
-    /// The cause, in the form for logs.
-    pub error: Option<String>,
-    /// Whether the service of that step has refused its call, because it may have run before.
-    pub is_refused: bool,
+/// A request id that a store knows.
+#[derive(Debug, Clone)]
+pub struct FoundRequest {
+    /// The fingerprint and the value fingerprint of its record, unless that was deleted.
+    pub fingerprints: Option<[u128; 2]>,
+    /// Its arguments in JSON, if the query has asked for them and they are stored.
+    pub arguments: Option<String>,
+    /// Whether a run has a valid claim.
+    pub is_running: bool,
+    /// Its state.
+    pub state: FoundState,
 }
 
-impl Stop {
-    /// Returns the end of a run that no step has caused.
-    pub(crate) fn without_step(error: String) -> Self {
-        Self { error: Some(error), ..Self::default() }
-    }
+/// The state of a request id.
+#[derive(Debug, Clone)]
+pub enum FoundState {
+    /// The workers continue it.
+    Open {
+        /// The time until its next run, or `None` if it waits for an operator.
+        run_in: Option<Duration>,
+        /// See [`RunHistory::failures`].
+        failures: u32,
+        /// The end of its last failed run.
+        stop: Stop,
+    },
+    /// It has a result. The response is `None` if it is no longer stored.
+    Responded(Option<StoredResponse>),
+    /// A method without `durable` has left a record with this fence, and no response.
+    Unfinished(u64),
 }

@@ -3,9 +3,8 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use super::{
-    claim::{Claim, ClaimResult, RecordState},
+    claim::{Claim, ClaimResult, EarlierAttempts, RecordState},
     durable_store::DurableStore,
-    journal_store::JournalStore,
     ownership::Ownership,
 };
 use crate::{
@@ -69,27 +68,21 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     /// Returns an error if the state is not known.
     fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
         Box::pin(async move {
-            let old_retry = Claim {
+            let probe = Claim {
                 former_records: Vec::new(),
                 former_fingerprint: None,
-                age_at_arrival: Some(Duration::MAX),
+                earlier_attempts: EarlierAttempts::OfUnknownAge,
                 may_have_run_elsewhere: true,
                 rerun_on_unknown: false,
                 ..*claim
             };
 
-            let result = self.claim(&old_retry).await?;
+            let result = self.claim(&probe).await?;
             if let ClaimResult::Run { fence, .. } = result {
                 self.finish(claim.record, fence, &RequestOutcome::NotExecuted).await?;
             }
             Ok(RecordState::before_claim(result))
         })
-    }
-
-    /// Returns the journals of the store. With the default, `None`, a rerun on another server must ask the service of each
-    /// [step](crate::Context::run_step) again, and fails if one has no record left.
-    fn journals(&self) -> Option<&dyn JournalStore> {
-        None
     }
 
     /// Returns the open requests of durable methods. With the default, `None`, a server with such a method does not start.
@@ -196,10 +189,6 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
 
     fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
         (**self).read(claim)
-    }
-
-    fn journals(&self) -> Option<&dyn JournalStore> {
-        (**self).journals()
     }
 
     fn durable_requests(&self) -> Option<&dyn DurableStore> {

@@ -5,7 +5,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::open_request::{OpenRequest, Stop};
+use super::{
+    open_request::DurableRequest,
+    runs::{RunHistory, Stop},
+};
 use crate::idempotency::values::{RecordId, RequestState};
 
 /// The time after which a due request that no worker has taken counts as delayed. Its method may have no ready worker.
@@ -39,7 +42,7 @@ pub struct RequestQuery {
 /// The place of a request in the order of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListPosition {
-    /// The time of its first step in microseconds, by the clock of the store.
+    /// The time at which it was stored in microseconds, by the clock of the store.
     pub opened_at: i64,
     /// Its record.
     pub record: RecordId,
@@ -50,16 +53,18 @@ pub struct ListPosition {
 pub struct RequestRow {
     /// Its place in the list.
     pub position: ListPosition,
-    /// Its method, caller and runs. The arguments are a detail, and otherwise empty.
-    pub open: OpenRequest,
+    /// Its method and caller. The arguments are a detail, and otherwise empty.
+    pub request: DurableRequest,
+    /// Its runs so far.
+    pub history: RunHistory,
+    /// The time until its next run, or `None` if it waits for an operator.
+    pub run_in: Option<Duration>,
     /// The first that applies of: cancelled, held, refused, running and waiting.
     pub state: RequestState,
     /// See [`NextRun`](super::NextRun).
     pub stop: Stop,
     /// The name of the operator.
     pub cancelled_by: Option<String>,
-    /// The entries that the journal of a cancelled request had. They are a detail.
-    pub last_journal: Vec<Vec<u8>>,
 }
 
 /// The open requests of one method. It travels in the report of a server, so a new field needs a default.

@@ -1,10 +1,6 @@
 //! The first step of a keyed call: decides whether it runs its request, waits for it, or gets its recorded result.
 
-use std::{
-    collections::hash_map::Entry,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::hash_map::Entry, sync::Arc, time::Instant};
 
 use super::{
     call::{KeyedCall, MovedRequest, SharedResult},
@@ -16,7 +12,7 @@ use super::{
 };
 use crate::idempotency::{
     backends::table::KeyedLookup,
-    interface::{Claim, ClaimResult},
+    interface::{Claim, ClaimResult, EarlierAttempts},
     values::RecordId,
 };
 
@@ -76,7 +72,7 @@ pub(crate) fn begin_with_store(
 ) -> KeyedCallAction {
     let id = call.key.request_id;
     if let Some(moved) = &moved {
-        (claim.age_at_arrival, claim.may_have_run_elsewhere) = (Some(Duration::MAX), true);
+        (claim.earlier_attempts, claim.may_have_run_elsewhere) = (EarlierAttempts::OfUnknownAge, true);
         // A client that can follow the note looks for the record instead.
         claim.rerun_on_unknown &= moved.note.is_none();
     }

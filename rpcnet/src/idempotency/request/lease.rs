@@ -1,28 +1,26 @@
 //! The right to run a request, from its claim to its recorded outcome.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
-use tracing::Instrument;
 use uuid::Uuid;
 
 use super::{
     call::{AttachedResult, SharedResult},
-    held_claim::{HeldClaim, is_temporary},
+    held_claim::HeldClaim,
     records::{Records, now},
     running_request::RunningRequest,
-    statuses::{self, LostClaim},
+    statuses,
 };
 use crate::{
-    base::{Executed, Reason, ResponseKind, Status, log_limit::error_due, task},
+    base::{Executed, Reason, ResponseKind, Status},
     call::{Context, FinalErrors, Response},
     idempotency::{
-        interface::{Claim, ClaimedRecord, RecordStore},
-        values::{RecordId, RequestOutcome, StoreError, StoredResponse},
+        interface::{Claim, ClaimedRecord},
+        values::{RecordId, RequestOutcome, StoredResponse},
     },
 };
 
@@ -37,8 +35,8 @@ pub(crate) struct ExecutionLease {
     pub(super) request_id: Uuid,
     pub(crate) is_rerun: bool,
     pub(crate) end: RunEnd,
-    /// The claim in the store, if the record is there.
-    store_lease: Option<StoreLease>,
+    /// The claim in the store, from its grant until the handler has committed the record.
+    claim: Option<Box<HeldClaim>>,
     /// Whether the outcome has not been reported yet.
     outcome_pending: bool,
 }
@@ -54,16 +52,6 @@ pub(crate) enum RunEnd {
     Undecided,
 }
 
-/// A request's claim in the store.
-#[derive(Debug)]
-struct StoreLease {
-    store: Arc<dyn RecordStore>,
-    /// The fence of the claim, or `None` until the store has granted the claim and after the handler has committed the record.
-    fence: Option<u64>,
-    /// The task that renews the claim. It ends when the set is dropped.
-    renewal: Option<JoinSet<()>>,
-}
-
 impl ExecutionLease {
     /// Creates the lease of a request that `records` has as running. A store must still [grant](Self::granted) it.
     pub(super) fn new(records: &Arc<Records>, record: RecordId, request_id: Uuid, is_rerun: bool) -> Self {
@@ -73,18 +61,17 @@ impl ExecutionLease {
             request_id,
             is_rerun,
             end: RunEnd::Decided,
-            store_lease: records.store.clone().map(|store| StoreLease { store, fence: None, renewal: None }),
+            claim: None,
             outcome_pending: true,
         }
     }
 
     pub(crate) fn is_in_store(&self) -> bool {
-        self.store_lease.is_some()
+        self.records.has_store()
     }
 
     pub(super) async fn wait_for_holder(&self, claim: &mut Claim, pause: Duration) {
-        // The call is now known to be a retry. It must not run if the store loses the record meanwhile.
-        claim.age_at_arrival.get_or_insert_default();
+        claim.handle_record_found();
         self.records.state.lock().waiting_for_lease.insert(self.record);
         tokio::time::sleep(pause).await;
     }
@@ -93,7 +80,7 @@ impl ExecutionLease {
     pub(super) fn granted(mut self, fence: u64, is_rerun: bool) -> Self {
         self.records.state.lock().waiting_for_lease.remove(&self.record);
         self.is_rerun = is_rerun;
-        self.store_lease.iter_mut().for_each(|store_lease| store_lease.fence = Some(fence));
+        self.claim = Some(Box::new(HeldClaim::new(&self.records, self.record, fence, self.request_id)));
         self
     }
 
@@ -114,9 +101,10 @@ impl ExecutionLease {
             attached_call_ended: Arc::clone(&self.records.attached_call_ended),
             record: self.record,
             is_rerun: self.is_rerun,
-            store_record: self.store_record(),
+            store_record: self.claim.as_deref().map(HeldClaim::for_handler),
             missing_results: Mutex::default(),
             final_errors: FinalErrors::default(),
+            misplaced_step: OnceLock::new(),
         }
     }
 
@@ -169,30 +157,23 @@ impl ExecutionLease {
         self.records.finish_record(now, self.record, outcome, result);
     }
 
-    /// Returns the record for a handler that completes it itself, or `None` if it is not in a store.
-    fn store_record(&self) -> Option<ClaimedRecord> {
-        let store_lease = self.store_lease.as_ref()?;
-        Some(ClaimedRecord::new(self.record, store_lease.fence?, store_lease.store.secret()))
-    }
-
-    /// Renews the claim until the outcome is recorded. The renewal has its own task, so that a handler that blocks its thread keeps
-    /// its claim.
+    /// Renews the claim in the store until the outcome is recorded.
     pub(crate) fn start_renewal(&mut self) {
-        let (Some(claim), Some(store_lease)) = (self.held_claim(), &mut self.store_lease) else { return };
-        let Some(interval) = claim.store.renew_interval() else { return };
+        let (Some(claim), id) = (&mut self.claim, self.request_id) else { return };
 
-        let renewal = store_lease.renewal.insert(JoinSet::new());
-        task::spawn_in(renewal, claim.renew_periodically(interval).in_current_span());
+        claim.start_renewal(move || {
+            tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
+        });
     }
 
-    /// Corrects the result of a handler by the end of its transaction. Returns `Some` if that has committed the result.
+    /// Corrects the result of a handler by the end of its transaction. Returns true if that has committed the result.
     pub(crate) async fn apply_report(
         &mut self,
         context: &Context,
         result: &mut Result<Response, Status>,
-    ) -> Option<RunEnd> {
-        let claimed = ClaimedRecord::of_handler(context).filter(|claimed| claimed.is_taken())?;
-        let claim = self.held_claim()?;
+    ) -> bool {
+        let claimed = ClaimedRecord::of_handler(context).filter(|claimed| claimed.is_taken());
+        let (Some(claimed), Some(claim)) = (claimed, &self.claim) else { return false };
 
         let has_succeeded = matches!(result, Ok(response) if response.kind == ResponseKind::Ok);
         let outcome = match claimed.reported_outcome() {
@@ -201,17 +182,18 @@ impl ExecutionLease {
             reported => reported,
         };
 
-        match outcome? {
-            RequestOutcome::Responded(response) => {
+        match outcome {
+            Some(RequestOutcome::Responded(response)) => {
                 // The claim has ended with the commit.
-                self.store_lease = Some(StoreLease { store: claim.store, fence: None, renewal: None });
+                self.claim = None;
                 *result = Ok(response.to_response());
-                return Some(RunEnd::Decided);
+                return true;
             }
-            RequestOutcome::NotExecuted => context.response_extras().is_not_executed = true,
-            RequestOutcome::Unknown => *result = Err(statuses::commit_unresolved(self.request_id)),
+            Some(RequestOutcome::NotExecuted) => context.response_extras().is_not_executed = true,
+            Some(RequestOutcome::Unknown) => *result = Err(statuses::commit_unresolved(self.request_id)),
+            None => {}
         }
-        None
+        false
     }
 
     /// Records how the request ended. This is done before the caller gets its response, so that a repeat gets the same one.
@@ -219,88 +201,26 @@ impl ExecutionLease {
     /// If the store keeps failing, the caller still gets its response. Unless a later attempt succeeds, a repeat then gets
     /// `OutcomeUnknown`, or runs again if the method has `on_unknown = "rerun"`.
     pub(crate) async fn finish(mut self, result: Result<StoredResponse, &Status>) {
-        if let (Err(error), Some(claim)) = (self.record_in_store(&result).await, self.held_claim())
-            && !self.is_recorded_late(&error)
-        {
-            claim.log_unrecorded(&error);
+        let outcome = self.outcome_for(&result);
+        if let Some(claim) = &mut self.claim {
+            claim.record(outcome).await;
         }
         self.complete(now(), result);
-    }
-
-    /// Like [`finish`](Self::finish), for a run of an open durable request. Returns the error that replaces a result which is not
-    /// recorded: the next run could end with another one, and an operator could cancel the request.
-    pub(crate) async fn finish_open(mut self, result: Result<StoredResponse, &Status>) -> Result<(), Status> {
-        let replacement = match self.record_in_store(&result).await {
-            Err(StoreError::Fenced) => statuses::continued_by_workers().caused_by(LostClaim),
-            Err(_) if result.is_ok() => statuses::continued_by_workers(),
-            _ => {
-                self.complete(now(), result);
-                return Ok(());
-            }
-        };
-
-        self.complete(now(), Err(&replacement));
-        Err(replacement)
-    }
-
-    async fn record_in_store(&mut self, result: &Result<StoredResponse, &Status>) -> Result<(), StoreError> {
-        let Some(claim) = self.held_claim() else { return Ok(()) };
-        let outcome = self.outcome_for(result);
-
-        let recorded = claim.record_outcome(&outcome, claim.store.finish_timeout()).await;
-        let renewal = self.store_lease.as_mut().and_then(|store_lease| store_lease.renewal.take());
-
-        if let (Err(error), Some(renewal)) = (&recorded, renewal)
-            && is_temporary(error)
-        {
-            task::spawn(claim.record_late(outcome, renewal).in_current_span());
-        }
-        recorded
-    }
-
-    /// Returns whether a task still offers the outcome to the store after this error. It does so while it renews the claim.
-    fn is_recorded_late(&self, error: &StoreError) -> bool {
-        is_temporary(error) && self.records.is_shared()
-    }
-
-    /// Records the outcome as unknown, if a runtime is available. Otherwise the store finds out when the claim expires
-    /// or the store is opened again.
-    fn abandon_in_store(&mut self) {
-        let Some(StoreLease { store, fence: Some(fence), .. }) = self.store_lease.take() else { return };
-        let record = self.record;
-        if tokio::runtime::Handle::try_current().is_ok() {
-            task::spawn(async move {
-                if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await
-                    && let Some(due) = error_due("unrecorded abort", "", &error)
-                {
-                    tracing::warn!(%error, suppressed = due.suppressed, "cannot record that a keyed call was aborted");
-                }
-            });
-        }
     }
 
     /// Ends the request without notifying its store, as a crash of the process does.
     #[cfg(all(test, any(feature = "redb", feature = "redis")))]
     pub(crate) fn simulate_crash(mut self) {
-        self.store_lease = None;
-    }
-
-    fn held_claim(&self) -> Option<HeldClaim> {
-        let store_lease = self.store_lease.as_ref()?;
-        Some(HeldClaim {
-            fence: store_lease.fence?,
-            store: Arc::clone(&store_lease.store),
-            records: Arc::clone(&self.records),
-            record: self.record,
-            id: self.request_id,
-        })
+        self.claim = None;
     }
 }
 
 impl Drop for ExecutionLease {
     fn drop(&mut self) {
         if self.outcome_pending {
-            self.abandon_in_store();
+            if let Some(claim) = self.claim.take() {
+                claim.abandon();
+            }
             let now = tokio::time::Instant::now().into_std();
             self.close(now, RequestOutcome::Unknown, &Err(statuses::outcome_unknown(self.request_id)));
         }

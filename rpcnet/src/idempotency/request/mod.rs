@@ -6,7 +6,6 @@ mod former_records;
 mod held_claim;
 mod lease;
 mod monitor;
-mod open_request;
 mod open_summaries;
 mod pending_claim;
 mod records;
@@ -14,19 +13,15 @@ mod room_forecast;
 mod running_request;
 pub(crate) mod statuses;
 mod store_health;
-mod unfinished;
 mod value_forms;
 
 pub(crate) use self::{
     begin::{KeyedCallAction, begin_in_memory, begin_with_store},
     call::{KeyedCall, MovedRequest, Turn},
-    held_claim::repeat_while_unavailable,
+    held_claim::HeldClaim,
     lease::{ExecutionLease, RunEnd},
-    open_request::{resume, wait_for_run},
-    pending_claim::Claimant,
+    pending_claim::PendingClaim,
     records::{Records, now},
-    running_request::{AttachedCall, RunningRequest},
-    statuses::{LostClaim, StillOpen},
-    unfinished::Unfinished,
+    running_request::AttachedCall,
 };
 pub use self::{monitor::KeyedCallMonitor, store_health::StoreHealth};

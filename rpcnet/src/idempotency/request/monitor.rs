@@ -1,9 +1,6 @@
 //! The handle with which a program watches the records of its server.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock, Weak},
-};
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::{
     records::{Records, now},
@@ -35,22 +32,6 @@ impl KeyedCallMonitor {
         self.0.get().and_then(Weak::upgrade).is_some_and(|records| !records.is_shared())
     }
 
-    /// Returns the number of runs that have ended without a result after a [step](crate::Context::run_step) with an effect, and
-    /// whose callers must retry them. Open durable requests do not count.
-    pub fn unfinished_runs(&self) -> u64 {
-        self.0.get().and_then(Weak::upgrade).map_or(0, |records| records.unfinished.runs())
-    }
-
-    /// Returns the number of requests of each method whose last such run was in the last 10 min. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn unfinished_requests(&self) -> BTreeMap<String, usize> {
-        self.0
-            .get()
-            .and_then(Weak::upgrade)
-            .map(|records| records.unfinished.by_method(now()))
-            .unwrap_or_default()
-    }
-
     /// Returns the open requests of the server's cluster in its store, as it has last counted them. Each durable method of the server has
     /// an entry. For `rpcnet-cluster` and `rpcnet-http`.
     #[doc(hidden)]
@@ -64,7 +45,6 @@ impl KeyedCallMonitor {
 
     /// Returns the health of the server's [store](crate::store). Returns `None` if the server has no store, or does not serve.
     pub fn store_health(&self) -> Option<StoreHealth> {
-        let records = self.0.get()?.upgrade()?;
-        Some(records.store_health.health(records.store.as_deref()?))
+        self.0.get()?.upgrade()?.store_health()
     }
 }

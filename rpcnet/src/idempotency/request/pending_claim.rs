@@ -9,15 +9,15 @@ use super::{
     call::{MovedRequest, SharedResult},
     former_records::{self, FormerRecordReader},
     lease::ExecutionLease,
-    statuses::{self, StillOpen},
+    statuses,
     value_forms::ValueForms,
 };
 use crate::{
     base::Executed,
     descriptor::MethodLayout,
     idempotency::{
-        interface::{Claim, ClaimResult, RecordStore},
-        values::{RequestKey, StoreError},
+        interface::{Claim, ClaimResult},
+        values::RequestKey,
     },
     transport::Identity,
 };
@@ -38,17 +38,6 @@ pub(crate) struct PendingClaim {
     may_rerun: bool,
     /// Whether the client has marked the call as a retry.
     is_retry: bool,
-    /// `Some` for a durable method.
-    claimant: Option<Claimant>,
-}
-
-/// The party that claims a durable request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claimant {
-    /// A call, which runs the request only if it is not open.
-    Caller,
-    /// The runner of a worker, which does not wait while another one has the request.
-    Runner,
 }
 
 impl PendingClaim {
@@ -59,13 +48,7 @@ impl PendingClaim {
         may_rerun: bool,
         is_retry: bool,
     ) -> Self {
-        Self { lease, claim, reader: None, forms: None, moved, may_rerun, is_retry, claimant: None }
-    }
-
-    /// Makes this the claim of a durable request.
-    pub(crate) fn set_claimant(&mut self, claimant: Claimant) {
-        self.claimant = Some(claimant);
-        self.claim.is_durable = true;
+        Self { lease, claim, reader: None, forms: None, moved, may_rerun, is_retry }
     }
 
     /// Extends the look-up to the records that earlier releases have stored. `message` contains the arguments of the call.
@@ -88,6 +71,38 @@ impl PendingClaim {
         self.reader = Some(FormerRecordReader { method, message: message.clone(), has_same_identity });
     }
 
+    /// Returns the claim, for a durable method, which stores it together with its request.
+    pub(crate) fn claim(&self) -> &Claim {
+        &self.claim
+    }
+
+    /// See [`Claim::handle_record_found`].
+    pub(crate) fn handle_record_found(&mut self) {
+        self.claim.handle_record_found();
+    }
+
+    /// Returns whether a record with these fingerprints has the arguments of the call.
+    pub(crate) fn matches(&mut self, [message, value]: [u128; 2]) -> bool {
+        let mut claim = self.claim.clone();
+
+        while claim.fingerprint.to_bits() != message && claim.value_fingerprint.to_bits() != value {
+            if !self.forms.as_mut().is_some_and(|forms| forms.advance(&mut claim)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Ends the claim of a request that does not run, because of this reply of the store.
+    pub(crate) fn refuse(self, found: ClaimResult) -> SharedResult {
+        finish_without_running(self.lease, self.moved, found)
+    }
+
+    /// Passes the result of a durable method to the repeats that wait in this process, and returns it.
+    pub(crate) fn finish(self, result: SharedResult) -> SharedResult {
+        self.lease.finish_without_running(result)
+    }
+
     /// Claims the request in the store. Returns the right to run it, or else the result of the call.
     ///
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
@@ -101,15 +116,15 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, reader, mut forms, mut moved, may_rerun, is_retry, claimant } = self;
+        let Self { lease, mut claim, reader, mut forms, moved, may_rerun, is_retry } = self;
         let (mut expired_at, mut has_record) = (None, false);
 
-        // No attempt need have followed the query that has left a note, and the journal of a step has all its attempts. The note would
+        // No attempt need have followed the query that has left a note, and a step marks each call that is in doubt. The note would
         // only make a step that has never run an unanswered one.
         let is_old_only_by_note = claim.is_step && moved.is_some() && !is_retry;
 
         // Each takeover first finds the record without changing it.
-        let defers_takeover = lease.records.is_shared() || claimant.is_some();
+        let defers_takeover = lease.records.is_shared();
         claim.defers_takeover = defers_takeover;
 
         loop {
@@ -137,12 +152,6 @@ impl PendingClaim {
                 forms.rewind(&mut claim);
             }
 
-            let result = match still_open(store, &claim, claimant, &result).await {
-                Ok(Some(open)) => return Err(lease.finish_without_running(Err(open.into_status()))),
-                Ok(None) => result,
-                Err(error) => Err(error),
-            };
-
             match result {
                 Ok(ClaimResult::InFlight { retry_after }) => {
                     (expired_at, claim.defers_takeover) = (None, defers_takeover);
@@ -151,31 +160,19 @@ impl PendingClaim {
                 }
                 Ok(ClaimResult::OutcomeUnknown) if claim.defers_takeover => {
                     let found_at = *expired_at.get_or_insert_with(tokio::time::Instant::now);
-                    if health.may_have_delayed_renewals(store, found_at) {
+                    if lease.records.may_have_delayed_renewals(found_at) {
                         before_wait();
                         lease.wait_for_holder(&mut claim, RENEWAL_POLL_INTERVAL).await;
                     } else {
                         claim.defers_takeover = false;
                     }
                 }
-                Ok(ClaimResult::Run { fence, is_rerun }) => {
-                    return leave_open_request(lease.granted(fence, is_rerun), claimant).await;
-                }
+                Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
                 // The request has started here, and has not ended, so also a moved request or a step runs again.
                 Ok(ClaimResult::OutcomeUnknown) if may_rerun && !claim.rerun_on_unknown => {
                     claim.rerun_on_unknown = true;
                 }
-                Ok(ClaimResult::MaybeForgotten)
-                    if let Some(note) = moved.take().and_then(|moved| moved.note) =>
-                {
-                    // The waiting calls can have another turn.
-                    drop(lease.finish_without_running(Err(statuses::original_rejected())));
-                    return Err(Err(note.into()));
-                }
-                Ok(found) => {
-                    let result = statuses::without_running(found, lease.request_id, None);
-                    return Err(lease.finish_without_running(result));
-                }
+                Ok(found) => return Err(finish_without_running(lease, moved, found)),
                 Err(error) => {
                     let may_have_run =
                         has_record || claim.first_attempt_age().is_some() && !is_old_only_by_note;
@@ -188,44 +185,17 @@ impl PendingClaim {
     }
 }
 
-/// Releases the claim of a caller if another worker has opened its request just before the takeover.
-async fn leave_open_request(
+fn finish_without_running(
     lease: ExecutionLease,
-    claimant: Option<Claimant>,
-) -> Result<ExecutionLease, SharedResult> {
-    let (Some(Claimant::Caller), true, Some(requests)) =
-        (claimant, lease.is_rerun, lease.records.durable_store())
-    else {
-        return Ok(lease);
-    };
-
-    let status = match requests.find_open(lease.record).await {
-        Ok(None) => return Ok(lease),
-        Ok(Some(open)) => StillOpen { fingerprints: open.fingerprints, run_in: open.run_in }.into_status(),
-        Err(error) => lease.records.handle_store_error(&error, Executed::Unknown),
-    };
-    Box::pin(lease.finish(Err(&status))).await;
-    Err(Err(status))
-}
-
-/// Returns `Some` if the claim of a durable request must end after `result`, because another run will finish the request.
-async fn still_open(
-    store: &dyn RecordStore,
-    claim: &Claim,
-    claimant: Option<Claimant>,
-    result: &Result<ClaimResult, StoreError>,
-) -> Result<Option<StillOpen>, StoreError> {
-    match (claimant, result) {
-        (Some(Claimant::Runner), Ok(ClaimResult::InFlight { .. })) => {
-            let fingerprints = [claim.fingerprint.to_bits(), claim.value_fingerprint.to_bits()];
-            Ok(Some(StillOpen { fingerprints, run_in: Some(Duration::ZERO) }))
-        }
-        (Some(Claimant::Caller), Ok(ClaimResult::OutcomeUnknown))
-            if let Some(requests) = store.durable_requests() =>
-        {
-            let open = requests.find_open(claim.record).await?;
-            Ok(open.map(|open| StillOpen { fingerprints: open.fingerprints, run_in: open.run_in }))
-        }
-        _ => Ok(None),
+    moved: Option<MovedRequest>,
+    found: ClaimResult,
+) -> SharedResult {
+    if let (ClaimResult::MaybeForgotten, Some(note)) = (&found, moved.and_then(|moved| moved.note)) {
+        // The waiting calls can have another turn.
+        drop(lease.finish_without_running(Err(statuses::original_rejected())));
+        return Err(note.into());
     }
+
+    let result = statuses::without_running(found, lease.request_id, None);
+    lease.finish_without_running(result)
 }

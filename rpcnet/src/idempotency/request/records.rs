@@ -15,15 +15,14 @@ use super::{
     open_summaries::OpenSummaries,
     room_forecast::{RoomForecast, Shortage},
     statuses,
-    store_health::HealthTracker,
-    unfinished::UnfinishedRequests,
+    store_health::{HealthTracker, StoreHealth},
 };
 use crate::{
     base::{Executed, Status, log_limit::error_due},
     call::RetryHistory,
     idempotency::{
         backends::table::{KeyedLookup, RecordTable},
-        interface::{Claim, ClaimResult, DurableStore, RecordState, RecordStore},
+        interface::{Claim, ClaimResult, DurableStore, EarlierAttempts, RecordState, RecordStore},
         values::{
             CacheLimits, Fingerprints, HashSecret, KeyedCallStats, RecordId, RequestKey, RequestOutcome,
             StoreError, WhenFull,
@@ -46,8 +45,7 @@ pub(crate) struct Records {
     pub(super) state: Mutex<RecordsState>,
     /// The external store, if one is configured. The table in memory is then unused.
     pub(crate) store: Option<Arc<dyn RecordStore>>,
-    pub(super) store_health: HealthTracker,
-    pub(crate) unfinished: UnfinishedRequests,
+    pub(crate) store_health: HealthTracker,
     pub(crate) open_summaries: OpenSummaries,
     /// Notified when a repeated call stops waiting for a running request.
     pub(super) attached_call_ended: Arc<Notify>,
@@ -84,7 +82,6 @@ impl Records {
             state,
             store,
             store_health: HealthTracker::default(),
-            unfinished: UnfinishedRequests::default(),
             open_summaries: OpenSummaries::default(),
             attached_call_ended,
             secret: HashSecret::random(),
@@ -108,6 +105,24 @@ impl Records {
     /// Returns whether other running processes can answer retries. Only a store for several processes renews claims.
     pub(crate) fn is_shared(&self) -> bool {
         self.store.as_ref().is_some_and(|store| store.renew_interval().is_some())
+    }
+
+    pub(crate) fn store_health(&self) -> Option<StoreHealth> {
+        Some(self.store_health.health(self.store.as_deref()?))
+    }
+
+    /// Returns whether the holder of a claim that was found expired at `found_at` may still renew it, because the store has stalled.
+    pub(crate) fn may_have_delayed_renewals(&self, found_at: tokio::time::Instant) -> bool {
+        let has_stalled = |store| self.store_health.may_have_delayed_renewals(store, found_at);
+        self.is_shared() && self.store.as_deref().is_some_and(has_stalled)
+    }
+
+    /// Records the end of a query that has no part in the health of the store, but can show a stall.
+    pub(crate) fn handle_query_end(&self, started_at: tokio::time::Instant, has_succeeded: bool) {
+        match self.store.as_deref() {
+            Some(store) if has_succeeded => self.store_health.record_duration(store, started_at),
+            _ => self.store_health.record_stall(),
+        }
     }
 
     /// Checks the health and the room of the store while the future is polled.
@@ -176,7 +191,6 @@ impl Records {
             caller: self.secret.caller_id(call.key.caller),
             fingerprints: self.secret.fingerprints(call.arguments, call.canonical_arguments),
             first_attempt_at,
-            unfinished_requests: if call.key.is_step() { self.unfinished.count(now()) } else { 0 },
             rerun_on_unknown: call.reruns_without_record(),
         }
     }
@@ -193,15 +207,15 @@ impl Records {
             former_records: Vec::new(),
             former_fingerprint: None,
             received_at: now.into(),
-            age_at_arrival: call.retry.map(|retry| match retry.is_older_than_clock {
-                true => Duration::MAX,
-                false => now.saturating_duration_since(retry.first_attempt_at),
-            }),
+            earlier_attempts: match call.retry {
+                None => EarlierAttempts::None,
+                Some(retry) if retry.is_older_than_clock => EarlierAttempts::OfUnknownAge,
+                Some(retry) => EarlierAttempts::Since(now.saturating_duration_since(retry.first_attempt_at)),
+            },
             may_have_run_elsewhere: call.retry.is_some_and(|retry| retry.may_have_run_elsewhere),
             rerun_on_unknown: call.reruns_without_record(),
             defers_takeover: false,
             is_step: call.key.is_step(),
-            is_durable: false,
         }
     }
 
@@ -230,7 +244,7 @@ impl Records {
     }
 
     /// Logs and counts an error of the store that rejects a call, and returns the status for that call.
-    pub(super) fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
+    pub(crate) fn handle_store_error(&self, error: &StoreError, executed: Executed) -> Status {
         if let Some(due) = error_due("failed look-up", "", error) {
             tracing::warn!(%error, suppressed = due.suppressed, "keyed call rejected: cannot look up its record");
         }

@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     task::{Context, Poll},
 };
 
@@ -16,6 +16,7 @@ use tokio::sync::{
 
 use super::{call::AttachedResult, records::Records};
 use crate::{
+    base::Status,
     call::{FinalErrors, KeyedExecution, missing_results::MissingResults},
     idempotency::{interface::ClaimedRecord, values::RecordId},
 };
@@ -33,6 +34,8 @@ pub(crate) struct RunningRequest {
     pub(crate) store_record: Option<ClaimedRecord>,
     pub(super) missing_results: Mutex<MissingResults>,
     pub(super) final_errors: FinalErrors,
+    /// The error of the first step that the handler has tried to run.
+    pub(super) misplaced_step: OnceLock<Box<Status>>,
 }
 
 impl KeyedExecution for RunningRequest {
@@ -44,8 +47,8 @@ impl KeyedExecution for RunningRequest {
         self.records.upgrade().is_some_and(|records| records.state.lock().has_waiters(self.record))
     }
 
-    fn attached_call_ended(&self) -> Notified<'_> {
-        self.attached_call_ended.notified()
+    fn attached_call_ended(&self) -> Option<Notified<'_>> {
+        Some(self.attached_call_ended.notified())
     }
 
     fn store_record(&self) -> Option<&dyn Any> {
@@ -58,6 +61,14 @@ impl KeyedExecution for RunningRequest {
 
     fn final_errors(&self) -> &FinalErrors {
         &self.final_errors
+    }
+
+    fn handle_misplaced_step(&self, error: &Status) {
+        self.misplaced_step.get_or_init(|| Box::new(error.clone()));
+    }
+
+    fn check_may_end(&self) -> Result<(), Status> {
+        self.misplaced_step.get().map_or(Ok(()), |error| Err(Status::clone(error)))
     }
 }
 

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{call::SharedResult, store_health::CHECK_INTERVAL};
 use crate::{
-    base::{Code, Executed, Reason, Sentence::RecordsFull, Status},
+    base::{Executed, Reason, Sentence::RecordsFull, Status},
     idempotency::{
         interface::ClaimResult,
         values::{CacheLimits, StoreError},
@@ -138,51 +138,10 @@ pub(crate) fn lease_timeout(id: Uuid) -> Status {
         .with_retry_after(Duration::from_millis(100))
 }
 
-/// The cause of the status with which a claim ends if its durable request is open. The call can then wait for the next run.
-#[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the request is open")]
-pub(crate) struct StillOpen {
-    /// Those of the record, which a call with another version of the arguments lacks.
-    pub(crate) fingerprints: [u128; 2],
-    /// `None` if the request waits for an operator.
-    pub(crate) run_in: Option<Duration>,
-}
-
-impl StillOpen {
-    pub(crate) fn of(status: &Status) -> Option<Self> {
-        status.cause()?.downcast_ref().copied()
-    }
-
-    pub(super) fn into_status(self) -> Status {
-        continued_by_workers().caused_by(self)
-    }
-}
-
-/// The cause of the status with which a run of an open request ends if it was cancelled or taken over. Its caller gets that result.
-#[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the run has lost its claim")]
-pub(crate) struct LostClaim;
-
-impl LostClaim {
-    pub(crate) fn is_cause_of(status: &Status) -> bool {
-        status.cause().is_some_and(|cause| cause.is::<Self>())
-    }
-}
-
 pub(crate) fn request_cancelled() -> Status {
     let message =
         "an operator has cancelled this request; some of its steps have run, and it does not run again";
     Status::new(Reason::RequestCancelled, Executed::Yes, message)
-}
-
-pub(crate) fn continued_by_workers() -> Status {
-    let message = "the workers continue this request, and it has no result yet; retry later with the same request id to get it";
-    Status::new(Reason::StepIncomplete, Executed::Unknown, message)
-}
-
-pub(super) fn waits_for_operator() -> Status {
-    let message = "the request has run in part, and waits for an operator: do not send a new request id";
-    Status::with_code(Code::FailedPrecondition, Reason::StepIncomplete, Executed::Unknown, message)
 }
 
 /// The error for calls that were waiting for another call with the same request id.

@@ -88,8 +88,12 @@ impl HealthTracker {
     /// Records the end of an operation, which reveals a stall if it was slow.
     pub(crate) fn record_duration(&self, store: &dyn RecordStore, started_at: Instant) {
         if is_slow(store, started_at) {
-            self.0.lock().stalled_at = Some(Instant::now());
+            self.record_stall();
         }
+    }
+
+    pub(crate) fn record_stall(&self) {
+        self.0.lock().stalled_at = Some(Instant::now());
     }
 
     /// Returns whether the holder of a lease that was found expired at `found_at` may still renew it, because the store has stalled

@@ -1,4 +1,5 @@
-//! Finds the stored records of releases up to 0.2.4, whose value fingerprints are hashes of other forms of the arguments.
+//! Finds the stored records whose value fingerprints are hashes of other forms of the arguments: those of releases up to 0.2.4, and those
+//! of steps up to 0.2.5.
 
 use bytes::Bytes;
 
@@ -26,7 +27,9 @@ impl ValueForms {
     pub(super) fn advance(&mut self, claim: &mut Claim) -> bool {
         if self.fingerprints.is_empty() {
             self.fingerprints.push(claim.value_fingerprint);
-            for form in earlier_forms(self.layout, &self.message) {
+            let portable = if claim.is_step { self.layout.portable_message(&self.message) } else { None };
+
+            for form in portable.into_iter().chain(earlier_forms(self.layout, &self.message)) {
                 let fingerprint = claim.secret.fingerprint(&form);
                 if !self.fingerprints.contains(&fingerprint) {
                     self.fingerprints.push(fingerprint);
@@ -39,7 +42,7 @@ impl ValueForms {
 
         claim.value_fingerprint = *next;
         // A record exists, so after an error of the store the caller must not conclude that nothing ran.
-        claim.age_at_arrival.get_or_insert_default();
+        claim.handle_record_found();
         true
     }
 

@@ -30,9 +30,7 @@ pub use super::backends::redb::RedbStore;
 #[cfg(feature = "redis")]
 pub use super::backends::redis::{RedisSettings, RedisStore, WhenUnavailable};
 pub use super::{
-    interface::{
-        Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordState, RecordStore, StoreFuture,
-    },
+    interface::{Claim, ClaimResult, ClaimedRecord, RecordState, RecordStore, StoreFuture},
     request::StoreHealth,
     values::{CallerId, Fingerprint, RecordId, RequestOutcome, StoreError, StoredResponse},
 };

@@ -11,6 +11,10 @@ const HTTP_OWNER_PREFIX: &str = "HTTP client ";
 /// The owner of the records of all steps. No client has this name, because it has a control character.
 const STEP_OWNER: &str = "\0step ";
 
+/// Stands for the arguments of each call of a step in its value fingerprint. A rerun with other arguments is still the same request, and
+/// its step needs the recorded response. No message has these bytes.
+pub(crate) const STEP_ARGUMENTS: &[u8] = b"\xffJSON step";
+
 /// The parts that identify a request. The same request id from another caller, or for another method, is another
 /// request.
 #[derive(Debug, Clone, Copy)]
@@ -100,6 +104,7 @@ impl RecordId {
 }
 
 impl Fingerprint {
+    #[cfg(all(test, feature = "redis", feature = "redb"))]
     pub(crate) fn from_bits(bits: u128) -> Self {
         Self([(bits >> 64) as u64, bits as u64])
     }

@@ -4,13 +4,6 @@ use std::time::Duration;
 
 const WINDOW_DEFAULT: Duration = Duration::from_secs(300);
 
-/// The records that steps may add beyond the limits, per unfinished request. Retries keep the records of such requests, so their steps
-/// would never find room in the same store.
-const RESERVED_STEPS: usize = 8;
-
-/// The size of that reserve, as a multiple of `entries_max`. It exceeds the two records that each unfinished request holds.
-const RESERVE_FACTOR_MAX: usize = 2;
-
 /// By default, a caller may use this share of the records that the other callers leave, in percent.
 ///
 /// This is the dynamic threshold of `base::reserve`, but within the limit. A caller is refused only if it holds four times the free room,
@@ -159,23 +152,7 @@ impl CacheLimits {
     }
 
     /// Decides about a new record of a caller that has `held` of all `entries`. Returns `None` if there is free room.
-    ///
-    /// For a step, `unfinished` is the number of requests that wait for their steps, and otherwise 0.
-    pub(crate) fn eviction_for(
-        &self,
-        held: usize,
-        of_largest: usize,
-        entries: usize,
-        unfinished: usize,
-    ) -> Option<Eviction> {
-        let reserve = match self.when_full {
-            WhenFull::Strict => unfinished
-                .saturating_mul(RESERVED_STEPS)
-                .min(self.entries_max.saturating_mul(RESERVE_FACTOR_MAX)),
-            WhenFull::BestEffort => 0,
-        };
-        let (held, entries) = (held.saturating_sub(reserve), entries.saturating_sub(reserve));
-
+    pub(crate) fn eviction_for(&self, held: usize, of_largest: usize, entries: usize) -> Option<Eviction> {
         let has_used_share = |held: usize| {
             let share = self.caller_entries_max(entries.saturating_sub(held));
             held > 0 && held >= share && share < self.entries_max

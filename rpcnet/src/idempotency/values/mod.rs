@@ -10,14 +10,14 @@ mod stats;
 #[cfg(any(feature = "redb", feature = "redis"))]
 pub(super) use self::error::unknown_version_cause;
 pub(crate) use self::key::{
-    Fingerprints, HashSecret, RequestKey, http_record_owner, share_owner, step_record_owner,
+    Fingerprints, HashSecret, RequestKey, STEP_ARGUMENTS, http_record_owner, share_owner, step_record_owner,
 };
 pub use self::{
     error::{StoreError, StoreFuture},
     key::{CallerId, Fingerprint, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},
-    request_info::{RequestFilter, RequestInfo, RequestPage, RequestState, StepInfo, StepState},
+    request_info::{Obstacle, RequestFilter, RequestInfo, RequestPage, RequestState, StepInfo, StepState},
     stats::KeyedCallStats,
 };
 pub(super) use self::{

@@ -22,7 +22,7 @@ pub struct RequestInfo {
     pub caller: Option<String>,
     /// Whether it runs, waits, or needs an operator.
     pub state: RequestState,
-    /// The time since its first step.
+    /// The time since a worker has stored it.
     pub age: Duration,
     /// The time until its next run. `None` while it runs, and if it is held or cancelled.
     pub next_run_in: Option<Duration>,
@@ -34,13 +34,16 @@ pub struct RequestInfo {
     pub step: Option<String>,
     /// The error of that run. Private.
     pub error: Option<String>,
+    /// The reason why further runs alone do not help, if that run has found one.
+    #[serde(default)]
+    pub obstacle: Option<Obstacle>,
     /// The operator that has cancelled it. Private.
     pub cancelled_by: Option<String>,
     /// The trace of its first call, as in the header `traceparent`. Private.
     pub trace: Option<String>,
     /// Its arguments in JSON. Private, and `None` in a list.
     pub arguments: Option<String>,
-    /// The steps that it has begun, in the order of its handler. Empty in a list.
+    /// The steps that it has begun, in the order of their starts. Empty in a list.
     pub steps: Vec<StepInfo>,
 }
 
@@ -78,6 +81,47 @@ impl RequestState {
     }
 }
 
+/// The reason why an open request needs other code or an operator. Its [`error`](RequestInfo::error) has the details.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The keyed call of a step may have run, and the step cannot get its response.
+    Refused,
+    /// The handler wants to start a new step before it has reached the steps of earlier runs.
+    NewStep,
+    /// The handler wants to end the request before it has reached the steps of earlier runs.
+    UnreachedStep,
+    /// The handler would drop a field of the stored arguments, or of the value of a step.
+    DroppedField,
+    /// The handler breaks another rule for steps, or cannot read stored data.
+    Handler,
+    /// An obstacle of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Obstacle {
+    /// Returns the name that the obstacle has in JSON, such as `new_step`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Refused => "refused",
+            Self::NewStep => "new_step",
+            Self::UnreachedStep => "unreached_step",
+            Self::DroppedField => "dropped_field",
+            Self::Handler => "handler",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// The inverse of [`as_str`](Self::as_str), for stores.
+    #[doc(hidden)]
+    pub fn from_name(name: &str) -> Self {
+        Self::deserialize(serde::de::value::StrDeserializer::<serde::de::value::Error>::new(name))
+            .unwrap_or(Self::Unknown)
+    }
+}
+
 /// A step that a request has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -90,7 +134,7 @@ pub struct StepInfo {
     pub state: StepState,
     /// Whether its service has a record of its id, and so refuses that even after the permission of an operator.
     pub needs_new_id: bool,
-    /// Its value in JSON, or the error of its keyed call. [Private](RequestInfo).
+    /// Its value in JSON. [Private](RequestInfo).
     pub value: Option<String>,
 }
 
@@ -101,13 +145,16 @@ pub struct StepInfo {
 pub enum StepState {
     /// Its value is stored, or the success of its keyed call.
     Done,
-    /// Its keyed method has returned an error, which each run gets again. Other work of its function can have taken effect.
+    /// Its keyed method has recorded an error, or [`run_call`](crate::Context::run_call) has stored one. Other work of its function
+    /// can have taken effect.
     Failed,
     /// Its keyed call has no response, and **may have taken effect**.
     Unanswered,
     /// It has no value. Its function still runs or has failed, and **may have taken effect**.
     Started,
-    /// A state of a later release, or a journal that the server cannot read.
+    /// It has no value, and an operator has allowed or skipped it. The handler may run it or leave it out.
+    Optional,
+    /// A state of a later release, or stored steps that the server cannot read.
     #[serde(other)]
     Unknown,
 }

@@ -7,10 +7,8 @@ use crate::{
     descriptor::Idempotency,
     server::{
         call::{detached::DetachedCalls, execution::Execution},
-        keyed::{
-            self, KeyedCalls,
-            durable::{self, DurableCalls},
-        },
+        durable::{self, DurableCalls},
+        keyed::{self, KeyedCalls},
         routing::{
             handler::{HandlerFuture, ReceivedRequest},
             route::Route,
@@ -45,7 +43,7 @@ impl Launcher {
         if route.idempotency == Idempotency::Keyed {
             return match route.durable_method() {
                 Some(method) => durable::start(&self.durable, route, method, request),
-                None => keyed::start(&self.keyed, &self.detached, route, request, None),
+                None => keyed::start(&self.keyed, &self.detached, route, request),
             };
         }
 

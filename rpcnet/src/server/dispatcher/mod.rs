@@ -37,10 +37,10 @@ use super::layers::{self, LayerStack};
 use super::{
     admission::Admission,
     call::{detached::DetachedCalls, execution::poll_or_catch_panic, gateways::TrustedGateways},
+    durable::{DurableCalls, continue_requests, count_requests, development_store, sweep_requests},
     full_limits::OpenConnections,
     keyed::{
         KeyedCalls,
-        durable::{DurableCalls, continue_requests, count_requests, development_store},
         handover::{reply_from_memory, reply_to_query, reply_to_report},
         lookup::reply_to_lookup,
     },
@@ -299,21 +299,24 @@ impl RequestDispatcher {
         async move { cache.records.monitor_store().await }
     }
 
-    /// Continues and counts the open requests of the durable methods while the future is polled.
+    /// Continues, counts and sweeps the requests of the durable methods while the future is polled.
     pub(crate) fn continue_requests(
         &self,
         drain_notice: Option<DrainNotice>,
     ) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
         let routes = Vec::from_iter(self.router.durable_routes().cloned());
         let names = routes.iter().map(|route| route.name.to_string()).collect();
+        let has_routes = !routes.is_empty();
 
         let runner = continue_requests(Arc::clone(&self.durable), routes, drain_notice);
         let census = count_requests(Arc::clone(&self.durable), names);
+        let sweep = sweep_requests(Arc::clone(&self.durable), has_routes);
         async {
             tokio::select! {
                 biased;
                 never = runner => never,
                 never = census => never,
+                never = sweep => never,
             }
         }
     }

@@ -13,7 +13,9 @@ use crate::{
     call::Context,
     codec::original_message,
     descriptor::MethodLayout,
-    idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, Turn, store::RecordState},
+    idempotency::{
+        IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, STEP_ARGUMENTS, Turn, store::RecordState,
+    },
     server::{
         admission::Admission,
         call::gateways::TrustedGateways,
@@ -27,7 +29,7 @@ use crate::{
 pub(crate) struct KeyedCalls {
     pub(crate) cache: Arc<IdempotencyCache>,
     pub(super) gateways: Arc<TrustedGateways>,
-    pub(super) admission: Arc<Admission>,
+    pub(crate) admission: Arc<Admission>,
     node: Option<Arc<dyn ServerNode>>,
     /// Set by the first keyed call or query.
     is_used: OnceLock<()>,
@@ -68,18 +70,18 @@ impl KeyedCalls {
     }
 
     #[inline]
-    pub(super) fn mark_used(&self) {
+    pub(crate) fn mark_used(&self) {
         self.is_used.get_or_init(|| ());
     }
 
     #[inline]
-    pub(super) fn identify(&self, route: &Route, context: &Context) -> Result<RequestName, Status> {
+    pub(crate) fn identify(&self, route: &Route, context: &Context) -> Result<RequestName, Status> {
         RequestName::of(route, context, &self.gateways)
     }
 
     /// Looks up the record of a request, and claims its id if it has none.
     #[inline]
-    pub(super) fn find_or_claim(
+    pub(crate) fn find_or_claim(
         &self,
         route: &Route,
         key: RequestKey<'_>,
@@ -167,6 +169,7 @@ impl KeyedCalls {
         message: &Bytes,
         use_call: impl FnOnce(&KeyedCall<'_>) -> T,
     ) -> T {
+        let method = if key.is_step() { None } else { method };
         let canonical = method.and_then(|method| {
             // The portable form takes longer, and records in memory never meet another version of the types.
             let has_store = self.cache.records.has_store();
@@ -177,7 +180,7 @@ impl KeyedCalls {
         use_call(&KeyedCall {
             key,
             arguments: &original_message(message),
-            canonical_arguments: canonical.as_deref(),
+            canonical_arguments: if key.is_step() { Some(STEP_ARGUMENTS) } else { canonical.as_deref() },
             retry: context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
             turn: turn_of(context),

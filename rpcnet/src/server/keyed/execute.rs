@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::error_end::end_with_error;
 use crate::{
     base::{Executed, FULL, Reason, ResponseKind, Status, scheduling::requeue},
-    call::{Context, Response},
-    codec::Codec,
-    idempotency::{Alias, ExecutionLease, RequestWithSteps, RunEnd, Steps, store::StoredResponse},
+    call::{Context, KeyedExecution, Response},
+    idempotency::{Alias, ExecutionLease, RunEnd, store::StoredResponse},
     server::{
         admission::Admission,
         call::{execution::Execution, gateways::hidden_record_error},
@@ -32,63 +30,39 @@ struct ClaimedExecution {
 #[inline]
 pub(super) fn execute(
     route: Arc<Route>,
-    mut request: ReceivedRequest,
+    request: ReceivedRequest,
     admission: Arc<Admission>,
     lease: ExecutionLease,
     alias: Option<Box<Alias>>,
-    steps: Option<Box<Steps>>,
 ) -> impl Future<Output = Result<Response, Status>> {
-    // The first run of a durable request gets only what each later one can have, so that a mistake shows in the first test.
-    if let Some(durable) = steps.as_ref().and_then(|steps| steps.durable.as_ref()) {
-        request.context = request.context.fork_without_metadata();
-        request.payload = json_message(&durable.request.arguments);
-    }
-
     let execution = Execution::new(&route, request);
-    let request = lease.running_request();
-    match steps {
-        Some(steps) => execution.request.context.set_running_request(RequestWithSteps { request, steps }),
-        None => execution.request.context.set_running_request(request),
-    }
+    execution.request.context.set_running_request(lease.running_request());
 
     let mut claimed = ClaimedExecution { execution, lease };
     async move {
         let ClaimedExecution { execution, lease } = &mut claimed;
         lease.start_renewal();
 
-        let mut is_released = false;
-        let run = async {
-            // Before the admission, because a rejected rerun renews the record of the request too.
-            if execution.request.context.is_rerun() {
-                Box::pin(Steps::load(&execution.request.context)).await?;
-            }
-            confirm_admission(&route, &mut execution.request, &admission).await?;
+        let admitted = match confirm_admission(&route, &mut execution.request, &admission).await {
             // Only now, so that a request which this server has refused can run at another port.
-            if let Some(alias) = alias
-                && !Box::pin(alias.try_add(Instant::now().into_std())).await?
-            {
-                is_released = true;
-                return Err(hidden_record_error().with_executed(Executed::No));
-            }
-            if lease.is_in_store() {
-                // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
-                requeue().await;
-            }
-            (&mut *execution).await
+            Ok(()) => confirm_alias(alias).await,
+            Err(refusal) => Err(refusal),
         };
-        let mut result = run.await;
+        let mut result = match &admitted {
+            Ok(true) => {
+                if lease.is_in_store() {
+                    // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
+                    requeue().await;
+                }
+                (&mut *execution).await
+            }
+            Ok(false) => Err(hidden_record_error().with_executed(Executed::No)),
+            Err(refusal) => Err(refusal.clone()),
+        };
 
         let context = &execution.request.context;
-        let (mut end, mut is_open) = (None, false);
-        if lease.is_in_store() {
-            end = Box::pin(lease.apply_report(context, &mut result)).await;
-        }
-        if Steps::are_used(context) {
-            let steps = Box::pin(Steps::end_run(context, &mut result)).await;
-            (end, is_open) = (steps.run.or(end), steps.is_open);
-        }
-
-        lease.end = end.unwrap_or_else(|| end_of_run(&route, context, &mut result));
+        let is_committed = lease.is_in_store() && Box::pin(lease.apply_report(context, &mut result)).await;
+        lease.end = if is_committed { RunEnd::Decided } else { end_of_run(&route, context, &mut result) };
         mark_response(lease, context);
         drop(claimed.execution);
 
@@ -98,9 +72,7 @@ pub(super) fn execute(
             _ => claimed.lease.rejected_status(status),
         });
         let stored = result.as_ref().map(StoredResponse::new);
-        if is_open {
-            Box::pin(claimed.lease.finish_open(stored)).await?;
-        } else if claimed.lease.is_in_store() {
+        if claimed.lease.is_in_store() {
             // Boxed, so that a record in memory needs no room for the operations of a store.
             Box::pin(claimed.lease.finish(stored)).await;
         } else {
@@ -108,17 +80,18 @@ pub(super) fn execute(
         }
 
         // It has left no record here, but may have run at another port.
-        if is_released { Err(hidden_record_error()) } else { result }
+        if matches!(admitted, Ok(false)) { Err(hidden_record_error()) } else { result }
     }
 }
 
-/// Returns the end of a run that has neither a commit nor steps. Replaces an error of the handler that would mislead its caller.
+/// Returns the end of a run without a commit. Replaces a result of the handler that would mislead its caller.
 #[inline]
 fn end_of_run(route: &Route, context: &Context, result: &mut Result<Response, Status>) -> RunEnd {
-    let end = match result {
+    let may_end = context.running_request().map_or(Ok(()), KeyedExecution::check_may_end);
+    let end = may_end.and_then(|()| match result {
         Ok(error) if error.kind != ResponseKind::Ok => end_with_error(route, context, error),
         _ => Ok(RunEnd::Decided),
-    };
+    });
 
     end.unwrap_or_else(|status| {
         *result = Err(status);
@@ -135,7 +108,7 @@ fn mark_response(lease: &ExecutionLease, context: &Context) {
 }
 
 /// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.
-async fn confirm_admission(
+pub(crate) async fn confirm_admission(
     route: &Route,
     request: &mut ReceivedRequest,
     admission: &Arc<Admission>,
@@ -166,12 +139,16 @@ async fn confirm_admission(
     Ok(())
 }
 
-/// Returns the message with arguments that are stored as JSON.
-pub(super) fn json_message(arguments: &str) -> Bytes {
-    [Codec::JSON_PREFIX, arguments.as_bytes()].concat().into()
+/// Adds the name under which lookups find a request. Returns false if the request may have run at another port.
+#[inline]
+pub(crate) async fn confirm_alias(alias: Option<Box<Alias>>) -> Result<bool, Status> {
+    match alias {
+        Some(alias) => Box::pin(alias.try_add(Instant::now().into_std())).await,
+        None => Ok(true),
+    }
 }
 
-pub(super) fn draining_error() -> Status {
+pub(crate) fn draining_error() -> Status {
     let message = "the server is draining and accepts no new calls: it has no result for this request id";
     Status::new(Reason::Draining, Executed::No, message)
 }

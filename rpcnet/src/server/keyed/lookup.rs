@@ -50,7 +50,7 @@ pub(crate) async fn reply_to_lookup(
 
 /// Returns the name under which lookups must find a request, if a layer has replaced its HTTP client.
 #[inline]
-pub(super) fn alias_of(calls: &KeyedCalls, key: RequestKey<'_>, context: &Context) -> Option<Box<Alias>> {
+pub(crate) fn alias_of(calls: &KeyedCalls, key: RequestKey<'_>, context: &Context) -> Option<Box<Alias>> {
     let http_caller = context.http_caller()?;
 
     let gets_lookups = calls.gateways.workers.is_some() && !calls.cache.records.is_shared();

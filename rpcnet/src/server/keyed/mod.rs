@@ -6,7 +6,6 @@
 //! | `start` | **recognizes a retry** by its record, or starts a new request |
 //! | `execute` | runs a new request, and records its response |
 //! | `error_end` | decides whether an error of the handler is recorded |
-//! | `durable` | stores the request of a durable method, and continues it without its caller |
 //! | `handover` | replies to the queries and reports with which clients move a request id to another server |
 //! | `lookup` | replies to other workers that look for the record of an HTTP client |
 //! | `calls` | the state that these share, and the search for a record |
@@ -14,7 +13,6 @@
 //! The records themselves are in [`idempotency`](crate::idempotency).
 
 mod calls;
-pub(super) mod durable;
 mod error_end;
 mod execute;
 pub(super) mod handover;
@@ -26,6 +24,7 @@ mod wait;
 
 pub(super) use self::{
     calls::KeyedCalls,
-    start::{check_request_id, start},
+    execute::{confirm_admission, confirm_alias, draining_error},
+    start::{await_attached, check_request_id, replay, start},
     wait::{WaitEnd, has_answer, wait_for_permit},
 };

@@ -5,13 +5,13 @@ use uuid::Uuid;
 use crate::{
     base::{Executed, MethodId, Reason, Status},
     call::Context,
-    idempotency::{DurableRequest, RequestKey},
+    idempotency::RequestKey,
     server::{call::gateways::TrustedGateways, routing::route::Route},
     transport::Identity,
 };
 
 /// The caller, the method and the id of a request. It owns what a [`RequestKey`] borrows.
-pub(super) struct RequestName {
+pub(crate) struct RequestName {
     owner: Option<Identity>,
     method: MethodId,
     request_id: Uuid,
@@ -26,16 +26,8 @@ impl RequestName {
         Ok(Self { owner, method: route.id, request_id })
     }
 
-    pub(super) fn of_stored(request: &DurableRequest) -> Self {
-        Self {
-            owner: request.owner.clone(),
-            method: MethodId::from_bits(request.method_id),
-            request_id: request.request_id,
-        }
-    }
-
     #[inline]
-    pub(super) fn key(&self) -> RequestKey<'_> {
+    pub(crate) fn key(&self) -> RequestKey<'_> {
         RequestKey { caller: self.owner.as_ref(), method: self.method, request_id: self.request_id }
     }
 }

@@ -10,9 +10,7 @@ use crate::{
     call::{Context, Response},
     codec::Codecs,
     descriptor::{Idempotency, MethodLayout},
-    idempotency::{
-        AttachedCall, Claimant, DurableRun, KeyedCallAction, Steps, request_cancelled, store::StoredResponse,
-    },
+    idempotency::{AttachedCall, KeyedCallAction, statuses::request_cancelled, store::StoredResponse},
     server::{
         call::detached::DetachedCalls,
         routing::{
@@ -38,7 +36,6 @@ pub(crate) fn start(
     detached: &DetachedCalls,
     route: &Arc<Route>,
     mut request: ReceivedRequest,
-    durable: Option<DurableRun>,
 ) -> Result<HandlerFuture, Status> {
     let records = &calls.cache.records;
     let name = calls.identify(route, &request.context)?;
@@ -54,14 +51,11 @@ pub(crate) fn start(
 
     let deadline = request.context.deadline();
     let alias = alias_of(calls, key, &request.context);
-    let steps = route
-        .rerun_on_unknown
-        .then(|| Steps::new(key, &route.name, route.method, &calls.cache.local_journals, durable));
 
     let response: HandlerFuture = match calls.find_or_claim(route, key, &request) {
         // The request is new.
         KeyedCallAction::Run(lease) => detached.start(route, request, |request| {
-            execute(Arc::clone(route), request, Arc::clone(&calls.admission), lease, alias, steps)
+            execute(Arc::clone(route), request, Arc::clone(&calls.admission), lease, alias)
         }),
 
         // The call is a retry of a request that still runs.
@@ -76,11 +70,7 @@ pub(crate) fn start(
         }
 
         // The record can be in the store. The claim is detached, because its outcome must be recorded even if the client gives up.
-        KeyedCallAction::ClaimFromStore(mut claim) => {
-            if route.durable_method().is_some() {
-                claim.set_claimant(Claimant::Caller);
-            }
-
+        KeyedCallAction::ClaimFromStore(claim) => {
             let claimed_route = Arc::clone(route);
             let admission = Arc::clone(&calls.admission);
 
@@ -88,7 +78,7 @@ pub(crate) fn start(
                 // A call that waits for another process must not keep others from running.
                 let claimed = claim.resolve_with(|| request.permits.server = None).await;
                 match claimed {
-                    Ok(lease) => execute(claimed_route, request, admission, lease, alias, steps).await,
+                    Ok(lease) => execute(claimed_route, request, admission, lease, alias).await,
                     Err(recorded) => replay(&recorded?, &request.context, None),
                 }
             })
@@ -119,7 +109,7 @@ fn fail_early(
 }
 
 /// Waits for the response of a request that another call has started.
-async fn await_attached(
+pub(crate) async fn await_attached(
     response: AttachedCall,
     context: Context,
     convert_with: Option<(&MethodLayout, Codecs)>,
@@ -140,7 +130,7 @@ async fn await_attached(
 
 /// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come
 /// from a client of another version.
-pub(super) fn replay(
+pub(crate) fn replay(
     recorded: &StoredResponse,
     context: &Context,
     convert_with: Option<(&MethodLayout, Codecs)>,

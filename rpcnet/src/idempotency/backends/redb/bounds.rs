@@ -44,7 +44,7 @@ impl RecordTransaction<'_> {
         Ok(())
     }
 
-    pub(super) fn remove_response(&mut self, record: u128, row: &RecordRow) -> Result<(), RedbError> {
+    fn remove_response(&mut self, record: u128, row: &RecordRow) -> Result<(), RedbError> {
         if row.state == STATE_RESPONDED {
             self.responses.remove((row.caller, row.ended_at, record))?;
             self.header.response_bytes -= row.response.len() as u64;
@@ -55,19 +55,11 @@ impl RecordTransaction<'_> {
 
     /// Makes room for one more record, within the share of its caller and within the total. Returns `Some` if this is
     /// not possible.
-    pub(super) fn make_room(
-        &mut self,
-        caller: u64,
-        unfinished: usize,
-    ) -> Result<Option<ClaimResult>, RedbError> {
+    pub(super) fn make_room(&mut self, caller: u64) -> Result<Option<ClaimResult>, RedbError> {
         let (held, _) = self.caller_usage(caller)?;
         let (of_largest, _) = self.caller_usage(self.header.with_most_entries)?;
-        let eviction = self.limits.eviction_for(
-            held as usize,
-            of_largest as usize,
-            self.header.entries as usize,
-            unfinished,
-        );
+        let eviction =
+            self.limits.eviction_for(held as usize, of_largest as usize, self.header.entries as usize);
         let Some(Eviction { oldest_of, caller_limit_reached }) = eviction else { return Ok(None) };
 
         let oldest = match oldest_of {

@@ -1,10 +1,10 @@
-//! Reads records and journals, without a write transaction.
+//! Reads records without a write transaction.
 
 use redb::{Database, ReadableDatabase, ReadableTable, TableError};
 
 use super::tables::{
-    JOURNALS, RECORDS, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED,
-    STATE_RESPONSE_DISCARDED, STATE_RUNNING, VALUES,
+    RECORDS, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED, STATE_RESPONSE_DISCARDED,
+    STATE_RUNNING, VALUES,
 };
 use crate::idempotency::{
     interface::{Claim, ClaimResult, RecordState},
@@ -18,11 +18,6 @@ pub(super) fn read(database: &Database, claim: &Claim) -> Result<RecordState, St
         Some((_, false)) => RecordState::OtherArguments,
         None => RecordState::Missing,
     })
-}
-
-pub(super) fn read_journal(database: &Database, record: u128) -> Result<Vec<Vec<u8>>, RedbError> {
-    let journals = database.begin_read()?.open_table(JOURNALS)?;
-    journals.range((record, 0)..=(record, u16::MAX))?.map(|row| Ok(row?.1.value().1)).collect()
 }
 
 /// Looks up a request in a read transaction. Returns `None` if the claim needs a write transaction: the request is new,

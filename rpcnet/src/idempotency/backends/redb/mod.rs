@@ -1,6 +1,8 @@
 //! Stores the records of keyed calls on disk, in a `redb` database. They survive a crash of the process at any time.
 
 mod bounds;
+#[cfg(feature = "redis")]
+mod export;
 mod file;
 mod lookup;
 mod tables;
@@ -20,6 +22,8 @@ use parking_lot::Mutex;
 use redb::{Database, WriteTransaction};
 use serde::Serialize;
 
+#[cfg(feature = "redis")]
+pub(super) use self::export::RedbExport;
 use self::{
     tables::{RedbError, StoreHeader},
     transaction::RecordTransaction,
@@ -30,10 +34,7 @@ use crate::{
     base::MissingSetting,
     call::Context,
     idempotency::{
-        interface::{
-            Claim, ClaimResult, ClaimedRecord, JournalEntry, JournalStore, RecordState, RecordStore,
-            StoreFuture,
-        },
+        interface::{Claim, ClaimResult, ClaimedRecord, RecordState, RecordStore, StoreFuture},
         values::{
             CacheLimits, KeyedCallStats, RecordId, RequestOutcome, Room, StoreError, StoredResponse, Usage,
         },
@@ -193,7 +194,7 @@ impl RedbStore {
         transaction: &WriteTransaction,
         response: &T,
     ) -> Result<(), StoreError> {
-        let record = ClaimedRecord::for_success(context, self)?;
+        let record = ClaimedRecord::from_context(context, self)?;
         let outcome = RequestOutcome::Responded(StoredResponse::from_result(Ok::<_, &()>(response))?);
 
         let mut records = RecordTransaction::open(transaction, self.inner.limits, self.inner.clock_millis())?;
@@ -237,7 +238,6 @@ impl RedbInner {
                 StoreWrite::Finish(record, fence, outcome) => {
                     unless_fenced(records.finish(record.to_bits(), *fence, outcome)?)
                 }
-                StoreWrite::Journal(entry) => unless_fenced(records.write_journal(entry)?),
             });
         }
         let header = records.close()?;
@@ -276,10 +276,6 @@ impl RecordStore for RedbStore {
 
     fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
         Box::pin(async { lookup::read(&self.inner.database, claim) })
-    }
-
-    fn journals(&self) -> Option<&dyn JournalStore> {
-        Some(self)
     }
 
     fn missing_settings(&self) -> Vec<MissingSetting> {
@@ -329,23 +325,6 @@ impl RecordStore for RedbStore {
 
     fn kind(&self) -> &'static str {
         "redb"
-    }
-}
-
-impl JournalStore for RedbStore {
-    fn write_journal<'a>(&'a self, entry: &'a JournalEntry) -> StoreFuture<'a, ()> {
-        let write = StoreWrite::Journal(Box::new(entry.clone()));
-        Box::pin(async { write_queue::submit_write(&self.inner, write).await.map(drop) })
-    }
-
-    fn read_journal(&self, record: RecordId) -> StoreFuture<'_, Vec<Vec<u8>>> {
-        Box::pin(async move { Ok(lookup::read_journal(&self.inner.database, record.to_bits())?) })
-    }
-
-    fn time_since_loss(&self) -> StoreFuture<'_, Option<Duration>> {
-        let restored_at = Duration::from_millis(self.inner.header.lock().restored_at);
-        let age = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(restored_at);
-        Box::pin(std::future::ready(Ok((!restored_at.is_zero()).then_some(age))))
     }
 }
 

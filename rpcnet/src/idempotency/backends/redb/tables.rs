@@ -7,7 +7,8 @@ use crate::idempotency::values::StoreError;
 pub(super) const RECORDS: TableDefinition<'_, u128, StoredRow> = TableDefinition::new("rpcnet.records");
 /// The fingerprints of the records for which they differ: record to (fingerprint, fingerprint of the decoded arguments).
 pub(super) const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
-/// The journals of unfinished requests: (record, index) to (fingerprint of the record, entry).
+/// The journals of unfinished requests: (record, index) to (fingerprint of the record, entry). Only releases 0.2.4
+/// and 0.2.5 write them. A journal stays until its record has a response or expires: those releases or an import can still need it.
 pub(super) const JOURNALS: TableDefinition<'_, (u128, u16), (u128, Vec<u8>)> =
     TableDefinition::new("rpcnet.journals");
 /// The records of running requests.

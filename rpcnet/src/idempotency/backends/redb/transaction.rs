@@ -17,7 +17,7 @@ use super::{
     },
 };
 use crate::idempotency::{
-    interface::{Claim, ClaimResult, JournalEntry},
+    interface::{Claim, ClaimResult},
     values::{CacheLimits, RequestOutcome, StoreError, StoredResponse},
 };
 
@@ -196,9 +196,7 @@ impl<'t> RecordTransaction<'t> {
             return Ok(ClaimResult::MaybeForgotten);
         }
         let caller = caller_key(claim.caller.to_bits());
-        // A journal has few entries, so their number is a cheap upper bound.
-        let unfinished = if claim.is_step { self.journals.len()? as usize } else { 0 };
-        if let Some(full) = self.make_room(caller, unfinished)? {
+        if let Some(full) = self.make_room(caller)? {
             return Ok(full);
         }
         self.header.entries += 1;
@@ -255,38 +253,6 @@ impl<'t> RecordTransaction<'t> {
             self.enforce_response_limits(caller)?;
         }
         Ok(true)
-    }
-
-    /// Returns `false` if the record is missing, has a response or belongs to another execution.
-    pub(super) fn write_journal(&mut self, entry: &JournalEntry) -> Result<bool, RedbError> {
-        let record = entry.record.to_bits();
-        let Some(row) = self.row(record)?.filter(|row| row.fence == entry.fence && row.is_unfinished())
-        else {
-            return Ok(false);
-        };
-
-        self.journals.insert((record, entry.index), (row.fingerprint, entry.bytes.clone()))?;
-        if let Some((claim, response)) = &entry.rollback_record {
-            self.replace_record(claim, response)?;
-        }
-        Ok(true)
-    }
-
-    /// Writes a record with a response, also if the store is full.
-    fn replace_record(&mut self, claim: &Claim, response: &StoredResponse) -> Result<(), RedbError> {
-        let (record, mut caller) = (claim.record.to_bits(), caller_key(claim.caller.to_bits()));
-        if let Some(row) = self.row(record)? {
-            self.remove_from_ended(record, &row)?;
-            self.remove_response(record, &row)?;
-            caller = row.caller;
-        } else {
-            self.make_room(caller, 0)?;
-            self.header.entries += 1;
-            self.update_caller_usage(caller, 1, 0)?;
-        }
-
-        self.insert_running(claim, caller, claim.fingerprint.to_bits(), false)?;
-        self.finish(record, self.header.last_fence, &RequestOutcome::Responded(response.clone())).map(drop)
     }
 
     fn remove_journal(&mut self, record: u128) -> Result<(), RedbError> {

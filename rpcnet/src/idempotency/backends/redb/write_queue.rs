@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::idempotency::{
-    interface::{Claim, ClaimResult, JournalEntry},
+    interface::{Claim, ClaimResult},
     values::{RecordId, RequestOutcome, StoreError},
 };
 
@@ -15,7 +15,6 @@ use crate::idempotency::{
 pub(super) enum StoreWrite {
     Claim(Claim),
     Finish(RecordId, u64, RequestOutcome),
-    Journal(Box<JournalEntry>),
 }
 
 pub(super) type WriteResult = Result<ClaimResult, StoreError>;

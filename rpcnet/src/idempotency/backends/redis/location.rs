@@ -4,6 +4,9 @@ use std::fmt;
 
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _, RedisConnectionInfo};
 
+use super::settings::RedisSettings;
+use crate::idempotency::backends::url::StoreUrl;
+
 const SENTINEL_PORT: u16 = 26_379;
 
 const URL_FORMS: &str = "write `redis://user:password@host:port/database`, `redis+unix:///path` or \
@@ -25,6 +28,16 @@ pub(super) struct SentinelLocation {
 }
 
 impl Location {
+    /// Parses a URL whose parameters can also override `settings`.
+    pub(super) fn parse_with_settings(url: &str, settings: &mut RedisSettings) -> Result<Self, String> {
+        let mut url = StoreUrl::new(url);
+        settings.apply_url(&mut url)?;
+
+        let location = Self::parse(&url.with_base(url.base()))?;
+        url.reject_unknown_parameters(location.parameter_names())?;
+        Ok(location)
+    }
+
     /// Parses a URL. The error contains no part of it, because any part of an invalid URL can be the password.
     pub(super) fn parse(url: &str) -> Result<Self, String> {
         Self::parse_parts(crate::base::text::unquote(url))

@@ -4,7 +4,8 @@ mod batch;
 mod connection;
 mod discovery;
 mod durability;
-mod journal;
+#[cfg(feature = "redb")]
+mod export;
 mod location;
 mod lost_claims;
 mod ownership;
@@ -22,6 +23,8 @@ use parking_lot::Mutex;
 use redis::Value;
 use uuid::Uuid;
 
+#[cfg(feature = "redb")]
+pub(super) use self::export::RedisExport;
 pub use self::settings::{RedisSettings, WhenUnavailable};
 use self::{
     batch::ScriptBatches,
@@ -36,12 +39,9 @@ use self::{
     script::{Operation, RecordScript, hex},
     settings::millis,
 };
-use super::{
-    url::{StoreUrl, warn_about_other_window},
-    window::missing_window,
-};
+use super::{url::warn_about_other_window, window::missing_window};
 use crate::idempotency::{
-    interface::{Claim, ClaimResult, JournalStore, Ownership, RecordState, RecordStore, StoreFuture},
+    interface::{Claim, ClaimResult, Ownership, RecordState, RecordStore, StoreFuture},
     values::{HashSecret, KeyedCallStats, RecordId, RequestOutcome, StoreError, unknown_version_cause},
 };
 use crate::{base::MissingSetting, transport::BoxFuture};
@@ -146,10 +146,7 @@ impl RedisStore {
     async fn open(url: &str, mut settings: RedisSettings) -> Result<Self, StoreError> {
         let invalid = |cause| StoreError::Open { what: "in Redis".to_owned(), cause };
 
-        let mut url = StoreUrl::new(url);
-        settings.apply_url(&mut url).map_err(invalid)?;
-        let location = Location::parse(&url.with_base(url.base())).map_err(invalid)?;
-        url.reject_unknown_parameters(location.parameter_names()).map_err(invalid)?;
+        let location = Location::parse_with_settings(url, &mut settings).map_err(invalid)?;
         let what = location.to_string();
 
         let inner = RedisInner::connect(location, settings)
@@ -347,8 +344,8 @@ impl RedisInner {
         ];
         arguments.extend(former_records.iter().map(String::as_bytes));
 
-        let name = if claim.is_step { "claim_step" } else { "claim" };
-        let operation = Operation { name, secret, record: Some(claim.record), arguments: &arguments };
+        let operation =
+            Operation { name: "claim", secret, record: Some(claim.record), arguments: &arguments };
         self.batches.run(&self.script, &operation, may_be_recorded).await
     }
 
@@ -444,10 +441,6 @@ impl RecordStore for RedisStore {
 
     fn read<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, RecordState> {
         Box::pin(self.inner.read(claim))
-    }
-
-    fn journals(&self) -> Option<&dyn JournalStore> {
-        Some(&*self.inner.script)
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {

@@ -8,11 +8,12 @@
 --                 owner and cluster (see `claim_owner`).
 --                 For `room`: stat_entries and stat_bytes (all results ever recorded), stat_discarded (the latest end time of
 --                 all discarded responses), stat_largest (the caller with the most records, among those that still add some).
---                 For `time_since_loss`: stat_restored. For `fits_above_maxmemory`: entries_limit
+--                 stat_restored (the time of the last restore). entries_limit (see `check`)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
---                 arguments; f if it is missing), w (window), j0, j1 and so on (the journal), k (its rollback record),
---                 l (the `loss_mark` at its last write), m (its length; the journals of release 0.2.4 have neither)
+--                 arguments; f if it is missing), w (window).
+--                 Only releases 0.2.4 and 0.2.5 write j0, j1 and so on (the journal) and k (its rollback record), and only
+--                 0.2.5 writes l (the times of losses at the journal's last write) and m (its length)
 --   running       sorted set: running records by the time at which their lease expires
 --   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. A record
 --                 without `w` can have its end time as the score
@@ -20,7 +21,7 @@
 --   keepers       sorted set: callers by the bytes of their responses
 --   callers       hash: the number of records per caller
 --   released      sorted set: the tokens of claims that their server has given up, by time
---   journals      sorted set: the records whose steps have a reserve, by the end of the window since the last write of their journal
+--   journals      sorted set: the records for whose steps release 0.2.5 reserves room, by the end of that reserve
 -- All times are in milliseconds.
 local prefix, operation = KEYS[1], ARGV[1]
 local secret, test_time, window, lease = ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
@@ -34,17 +35,11 @@ local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
 local EXPIRED_PER_CHECK_MAX = 256
 local OPEN_PERCENT = 80
-local RESERVED_STEPS, RESERVE_FACTOR_MAX = 8, 2
--- The records of steps that Redis accepts above `maxmemory`. They take up to about 15 MB, plus their responses.
-local STEPS_ABOVE_MAXMEMORY_MAX = 10000
 local DEFAULT_WINDOW = 300000
 -- Longer than TCP tries to deliver the last bytes of a closed connection.
 local RELEASED_DURATION = 900000
 -- After a promotion, the former primary accepts writes until it is demoted, which takes Sentinel about 10 s. They are all lost.
 local FAILOVER_DURATION = 15000
--- A rollback record ends with its request. A server without journals cannot renew it in a full store, so it also outlasts the window by
--- this time.
-local ROLLBACK_DURATION = 86400000
 local INDEXED_PER_BATCH = 1000
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
 
@@ -98,15 +93,8 @@ local function journal_fields(record)
     end
 end
 
-local function read_journal()
-    local reply = { 'journal' }
-    for _, field in ipairs(journal_fields(id)) do table.insert(reply, redis.call('HGET', key('r:' .. id), field)) end
-    return reply
-end
-
 -- All other operations write.
 if operation == 'read' then return read(ARGV[13], ARGV[14]) end
-if operation == 'read_journal' then return read_journal() end
 if operation == 'read_owner' then return { 'owner', redis.call('HGET', meta, 'owner') } end
 if operation == 'read_cluster' then return { 'owner', redis.call('HGET', meta, 'cluster') } end
 
@@ -126,7 +114,7 @@ if replicas > 0 then
 end
 
 -- Above `maxmemory`, Redis refuses a write that needs memory only if it is the first write of a script. The script then starts with
--- a deletion, and adds only the records of steps. It can still replay, finish and expire the existing ones.
+-- a deletion, and adds no record. It can still replay, finish and expire the existing ones.
 local first_write = redis.pcall('HSET', meta, 'clock', integer(now), 'version', FORMAT_VERSION)
 local is_out_of_memory = type(first_write) == 'table'
 if is_out_of_memory then
@@ -288,6 +276,7 @@ local function delete_rollback_record(record)
     add_entries(row[1], -1)
 end
 
+-- A journal of an earlier release stays until its record has a response or expires: that release or an import can still need it.
 local function delete_journal(record)
     local fields = journal_fields(record)
     if #fields == 0 then return end
@@ -354,20 +343,19 @@ local function window_of(stored)
     return tonumber(stored) or (entries < caller_entries_max / 2 and math.max(window, DEFAULT_WINDOW) or window)
 end
 
--- A transient record does not stay for a window, so it does not count for the forecast of the room.
-local function set_ended(record, caller, stored_window, state, response, is_transient)
+local function set_ended(record, caller, stored_window, state, response)
     -- The first byte of a response is its kind.
     if response and #response - 1 > response_bytes_max then
         state, response = RESPONSE_DISCARDED, nil
     end
     redis.call('ZREM', key('running'), record)
     set_expiry(record, caller, now + window_of(stored_window))
-    added_entries = (added_entries or 0) + (is_transient and 0 or 1)
+    added_entries = (added_entries or 0) + 1
     if not response then return redis.call('HSET', key('r:' .. record), 's', state, 'e', integer(now)) end
 
     redis.call('HSET', key('r:' .. record), 's', state, 'e', integer(now), 'a', response)
     redis.call('ZADD', key('answers:' .. caller), integer(now), record)
-    added_bytes = (added_bytes or 0) + (is_transient and 0 or #response)
+    added_bytes = (added_bytes or 0) + #response
     add_response_bytes(caller, #response)
     enforce_response_limits(caller)
 end
@@ -452,24 +440,6 @@ local function has_used_share(caller)
     return count > 0 and count >= share_of(count)
 end
 
--- Returns whether a step has room among the records that are reserved for unfinished requests.
-local function fits_into_reserve(caller)
-    local reserve = math.min(redis.call('ZCARD', key('journals')) * RESERVED_STEPS, entries_max * RESERVE_FACTOR_MAX)
-    local count = entries_of(caller)
-    return reserve > 0 and entries - reserve < entries_max and count - reserve < share_of(count)
-end
-
--- Returns whether a step may add its record above `maxmemory`. Journals can be what fills Redis, also those of another namespace, and
--- they stay until their steps have run.
-local function fits_above_maxmemory()
-    local limit = tonumber(redis.call('HGET', meta, 'entries_limit'))
-    if not limit then
-        limit = entries + STEPS_ABOVE_MAXMEMORY_MAX
-        redis.call('HSET', meta, 'entries_limit', integer(limit))
-    end
-    return entries < limit
-end
-
 -- Returns nil if there is room for another record. See `CacheLimits::eviction_for`.
 local function make_room(caller)
     local is_automatic = caller_entries_min < caller_entries_max
@@ -550,44 +520,12 @@ local function claim(caller, fingerprint, first_attempt, rerun, token, former_fi
     if may_have_run and rerun == '0' then return { 'maybe_forgotten', recent_loss() } end
     if age and rerun == '0' then return { 'needs_time', integer(now) } end
 
-    local is_step = operation == 'claim_step'
-    if is_out_of_memory and not (is_step and fits_above_maxmemory()) then
-        return { 'out_of_memory', has_freed_memory and '1' or '0' }
-    end
+    if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
 
     local full = make_room(caller)
-    if full and not (is_step and fits_into_reserve(caller)) then return full end
+    if full then return full end
     add_entries(caller, 1)
     return set_running(caller, token, may_have_run and '1' or '0', fingerprint_fields(fingerprint, value_fingerprint))
-end
-
--- Also writes it if the store is full.
-local function write_rollback_record(record, fingerprint, caller, response)
-    delete_rollback_record(record)
-    make_room(caller)
-    add_entries(caller, 1)
-
-    redis.call('HSET', key('r:' .. record), 'f', fingerprint, 'c', caller, 'n', 0, 'w', integer(window + ROLLBACK_DURATION))
-    set_ended(record, caller, window + ROLLBACK_DURATION, RESPONDED, response, true)
-    if redis.call('HGET', key('r:' .. id), 's') then redis.call('HSET', key('r:' .. id), 'k', record) end
-end
-
--- Returns a text that changes with each loss, or nil while a former primary can still accept writes. A counter would not do, because
--- a loss can undo its last step.
-local function loss_mark()
-    local times = redis.call('HMGET', meta, 'lost_at', 'doubt_until', 'stat_restored')
-    if now < (tonumber(times[2]) or 0) then return nil end
-    return (times[1] or '') .. ':' .. (times[2] or '') .. ':' .. (times[3] or '')
-end
-
-local function write_journal(fence, index, entry, rollback_record, ...)
-    local row = redis.call('HMGET', key('r:' .. id), 's', 'n', 'm')
-    if row[2] ~= fence or row[1] == RESPONDED or row[1] == RESPONSE_DISCARDED then return { 'fenced' } end
-
-    redis.call('HSET', key('r:' .. id), 'j' .. index, entry, 'l', loss_mark() or '', 'm', integer(math.max(row[3] or 0, index + 1)))
-    redis.call('ZADD', key('journals'), integer(now + window), id)
-    if rollback_record ~= '' then write_rollback_record(rollback_record, ...) end
-    return { 'written' }
 end
 
 -- Records the outcome of the execution with this fence. This is also allowed after its lease has expired, as long as the request
@@ -638,20 +576,10 @@ local function mark_restored()
     return { 'finished' }
 end
 
--- Rounds down, so that no write before the loss looks younger than it.
-local function time_since_loss()
+-- Records a loss that no server has seen yet, before and after an export. Unlike `check`, it removes no record.
+local function note_loss()
     detect_loss()
-    local times = redis.call('HMGET', meta, 'lost_at', 'doubt_until', 'stat_restored')
-    local latest = math.max(times[1] or 0, times[2] or 0, times[3] or 0)
-    return latest > 0 and { 'lost', integer(math.max(now - latest - 1, 0)) } or { 'complete' }
-end
-
--- The journals of release 0.2.4 have no mark.
-local function has_loss_since_write()
-    detect_loss()
-    local mark = redis.call('HGET', key('r:' .. id), 'l')
-    if not mark then return { 'unmarked' } end
-    return { mark == loss_mark() and 'complete' or 'lost' }
+    return { 'finished' }
 end
 
 local function open()
@@ -699,6 +627,7 @@ local function check(history_of_server, claimed_owner)
     for _, record in ipairs(due('journals', now, EXPIRED_PER_CHECK_MAX)) do redis.call('ZREM', key('journals'), record) end
 
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
+    -- Release 0.2.5 sets this limit for its steps above `maxmemory`.
     redis.call('HDEL', meta, 'entries_limit')
 
     local lost_at, cause = recent_loss()
@@ -721,9 +650,8 @@ local function index_anonymous(cursor)
 end
 
 local operations = {
-    claim = claim, claim_step = claim, finish = finish, write_journal = write_journal, time_since_loss = time_since_loss, renew = renew,
-    release = release, check = check, claim_owner = claim_owner, restored = mark_restored, index = index_anonymous, open = open,
-    has_loss_since_write = has_loss_since_write,
+    claim = claim, finish = finish, renew = renew, release = release, check = check, claim_owner = claim_owner,
+    restored = mark_restored, index = index_anonymous, open = open, note_loss = note_loss,
 }
 
 -- Runs several claims and finishes. Each has its name, its record, the number of its arguments, and those. An error fails only its own

@@ -47,18 +47,6 @@ pub(super) fn parse_record_state(claim: &Claim, reply: &[Value]) -> Result<Recor
     }
 }
 
-pub(super) fn parse_journal(reply: Vec<Value>) -> Result<Vec<Vec<u8>>, StoreError> {
-    if reply_text(&reply, 0) != Some("journal") {
-        return Err(StoreError::UnknownFormat);
-    }
-
-    let entries = reply.into_iter().skip(1).map(|entry| match entry {
-        Value::BulkString(bytes) => Ok(bytes),
-        _ => Err(StoreError::UnknownFormat),
-    });
-    entries.collect()
-}
-
 /// Reads the reply of the operation `check`.
 pub(super) fn parse_stats(reply: &[Value], limits: CacheLimits) -> Result<KeyedCallStats, StoreError> {
     let number = |index| reply_number(reply, index);
@@ -72,7 +60,7 @@ pub(super) fn parse_stats(reply: &[Value], limits: CacheLimits) -> Result<KeyedC
 
 pub(super) fn check_not_fenced(reply: &[Value]) -> Result<(), StoreError> {
     match reply_text(reply, 0) {
-        Some("finished" | "renewed" | "written") => Ok(()),
+        Some("finished" | "renewed") => Ok(()),
         Some("fenced") => Err(StoreError::Fenced),
         _ => Err(StoreError::UnknownFormat),
     }

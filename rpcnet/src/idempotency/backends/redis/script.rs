@@ -74,7 +74,7 @@ impl RecordScript {
         const RUNS_MAX: usize = 16;
 
         let invocation = self.invocation(operation);
-        let writes = !matches!(operation.name, "read" | "read_journal" | "read_owner" | "read_cluster");
+        let writes = !matches!(operation.name, "read" | "read_owner" | "read_cluster");
         for _ in 0..RUNS_MAX {
             let reply = self
                 .connection

@@ -49,8 +49,8 @@ pub struct RedisSettings {
     /// The number of replicas that must confirm each operation. If it covers all replicas, including those that cannot be
     /// promoted, a failover loses no record. Redis counts as unavailable while fewer are online.
     pub replicas: usize,
-    /// Declares that a restart or a failover of Redis loses no write, so that open requests with steps and marked retries continue
-    /// after it. Flushes and evictions still count as losses.
+    /// Declares that a restart or a failover of Redis loses no write, so that marked retries continue after it.
+    /// Flushes and evictions still count as losses.
     ///
     /// **After a start from a backup, or a failover to a replica that lags, call [`mark_restored`](super::RedisStore::mark_restored)
     /// before a server uses the store.** A request can otherwise run twice. The connection fails if Redis shows settings that can lose

@@ -182,7 +182,6 @@ async fn a_read_writes_nothing() {
     let before = changes().await;
     let claim = claim_for(&cache_over(&store), &keyed_call(1, b""));
     store.read(&claim).await.unwrap();
-    store.journals().unwrap().read_journal(claim.record).await.unwrap();
     assert_eq!(changes().await, before);
 }
 

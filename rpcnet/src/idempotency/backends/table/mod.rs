@@ -45,8 +45,6 @@ pub(crate) struct KeyedLookup {
     pub(crate) first_attempt_at: Option<Instant>,
     /// Whether the request may run again if the outcome of an earlier run is not known.
     pub(crate) rerun_on_unknown: bool,
-    /// For a step: the number of requests that wait for their steps.
-    pub(crate) unfinished_requests: usize,
 }
 
 /// The results for a request that is now recorded as running. A table in memory needs no fence: only one server uses it.
@@ -232,12 +230,8 @@ impl RecordTable {
     fn make_room(&mut self, now: Instant, lookup: &KeyedLookup) -> Option<ClaimResult> {
         let own = self.callers.find(lookup.caller).map(|index| &self.callers[index]);
         let held = own.map_or(0, |own| own.entries);
-        let Eviction { oldest_of, caller_limit_reached } = self.limits.eviction_for(
-            held,
-            self.callers.most_entries(),
-            self.len(),
-            lookup.unfinished_requests,
-        )?;
+        let Eviction { oldest_of, caller_limit_reached } =
+            self.limits.eviction_for(held, self.callers.most_entries(), self.len())?;
 
         let oldest = match oldest_of {
             OldestOf::Caller => own.and_then(CallerUsage::oldest),

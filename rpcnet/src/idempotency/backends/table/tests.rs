@@ -42,7 +42,6 @@ fn lookup(n: u64) -> KeyedLookup {
         fingerprints: fingerprints(5),
         first_attempt_at: None,
         rerun_on_unknown: false,
-        unfinished_requests: 0,
     }
 }
 

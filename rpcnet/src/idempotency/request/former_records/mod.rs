@@ -28,7 +28,7 @@ use crate::{
     codec::original_message,
     descriptor::MethodLayout,
     idempotency::{
-        interface::{Claim, ClaimResult, RecordState, RecordStore},
+        interface::{Claim, ClaimResult, EarlierAttempts, RecordState, RecordStore},
         values::{Fingerprint, Fingerprints, HashSecret, RecordId, RequestKey, StoreError, StoredResponse},
     },
     transport::Identity,
@@ -87,7 +87,7 @@ impl FormerRecordReader {
 
             if resolved.is_err() {
                 // A record exists, so the caller must not conclude that nothing ran.
-                claim.age_at_arrival.get_or_insert_default();
+                claim.handle_record_found();
             }
             if let Some(result) = resolved? {
                 return Ok(result);
@@ -118,7 +118,7 @@ impl FormerRecordReader {
             Some((codec, fingerprint, ClaimResult::OutcomeUnknown)) if claim.rerun_on_unknown => {
                 let mut rerun = claim.clone();
                 rerun.former_fingerprint = Some(fingerprint);
-                rerun.age_at_arrival = Some(Duration::MAX);
+                rerun.earlier_attempts = EarlierAttempts::OfUnknownAge;
                 Ok(match store.claim(&rerun).await? {
                     // A custom store can ignore the former fingerprint.
                     ClaimResult::ArgumentsMismatch => ClaimResult::OutcomeUnknown,
@@ -143,9 +143,9 @@ impl FormerRecordReader {
         // A record with a response in JSON was written by a later release, for another caller or method.
         if !response.as_ref().is_some_and(StoredResponse::is_json) {
             match self.find(store, claim, record).await? {
-                // With this age, the store reports the execution as a rerun.
+                // The store then reports the execution as a rerun.
                 Some((.., ClaimResult::OutcomeUnknown)) if claim.rerun_on_unknown => {
-                    claim.age_at_arrival = Some(Duration::MAX);
+                    claim.earlier_attempts = EarlierAttempts::OfUnknownAge;
                 }
                 Some((.., ClaimResult::Responded(_))) if !self.has_same_identity => {
                     return Ok(Some(ClaimResult::ResponseDiscarded));

@@ -202,32 +202,6 @@ async fn stats_show_the_fill_and_the_discarded_responses(open_cache: OpenCache<'
     assert_eq!((room.entries.added, room.bytes.added / 1000), (21, 20));
 }
 
-async fn full_store_accepts_and_keeps_a_journal(open_cache: OpenCache<'_>) {
-    let cache = open_cache(CacheLimits { entries_max: 1, bytes_max: 1, ..CacheLimits::default() });
-    if !cache.records.has_store() {
-        return;
-    }
-
-    let (store, claim) = store_and_claim(&cache, 1, b"");
-    let has_room = async |id, is_step| {
-        let claim = Claim { is_step, ..store_and_claim(&cache, id, b"").1 };
-        matches!(store.claim(&claim).await.unwrap(), ClaimResult::Run { .. })
-    };
-    let fence = start_run(&store, &claim).await;
-    assert!(!has_room(2, true).await, "only a journal reserves room");
-
-    let mut entry = entry_of(&claim, fence, 0, b"paid");
-    entry.rollback_record = Some((store_and_claim(&cache, 9, b"").1, response(1)));
-    store.journals().unwrap().write_journal(&entry).await.unwrap();
-    store.finish(claim.record, fence, &RequestOutcome::Unknown).await.unwrap();
-
-    assert_eq!(
-        [has_room(2, false).await, has_room(2, true).await, has_room(3, true).await],
-        [false, true, false]
-    );
-    assert_eq!(store.journals().unwrap().read_journal(claim.record).await.unwrap(), [b"paid"]);
-}
-
 /// For stores that are not shared between processes.
 pub(crate) async fn retry_from_another_process_is_rejected(open_cache: OpenCache<'_>) {
     let cache = open_cache(CacheLimits::default());
@@ -247,7 +221,6 @@ pub(crate) async fn check_conformance(open_cache: OpenCache<'_>) {
     three_greedy_callers_leave_room_for_a_fourth(open_cache).await;
     greedy_callers_take_no_record_of_a_modest_one_with_best_effort(open_cache).await;
     stats_show_the_fill_and_the_discarded_responses(open_cache).await;
-    full_store_accepts_and_keeps_a_journal(open_cache).await;
     each_caller_has_a_share_and_anonymous_callers_have_one_together(open_cache).await;
     best_effort_removes_the_callers_own_oldest_record(open_cache).await;
     caller_with_the_most_bytes_loses_responses_first(open_cache).await;

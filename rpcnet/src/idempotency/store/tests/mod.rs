@@ -3,22 +3,13 @@
 #[path = "../../../../fixtures/aliases.rs"]
 mod aliases;
 mod equal_arguments;
-#[path = "../../../../fixtures/journals.rs"]
-#[expect(dead_code, reason = "the generator uses the rest")]
-mod journals;
-// These tests need an `Instant` from before the start of the machine.
-#[cfg(unix)]
 mod open_journals;
-#[path = "../../../../fixtures/orders.rs"]
-#[expect(dead_code, reason = "the generator uses the rest")]
-mod orders;
 #[path = "../../../../fixtures/payments.rs"]
 mod payments;
 mod redb_format;
 #[path = "../../../../fixtures/redis_dump.rs"]
 mod redis_dump;
 mod redis_format;
-mod step_log;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -66,7 +57,6 @@ macro_rules! test_each_store {
         }
     )+};
 }
-use test_each_store;
 
 /// Runs `check` on a store with the records of `release`.
 async fn with_store(

@@ -7,7 +7,7 @@ use redb::{
 };
 use tempfile::TempDir;
 
-use super::{Encoding, RECORDS, aliases, journals, limits, orders, read_fixture, start_server};
+use super::{Encoding, RECORDS, aliases, limits, read_fixture, start_server};
 use crate::{
     CacheLimits,
     store::{RecordStore as _, RedbStore, StoreError},
@@ -36,7 +36,7 @@ fn insert(database: &Database, table: TableDefinition<'_, &'static str, u128>, k
     transaction.commit().unwrap();
 }
 
-fn rows<K: Key + 'static, V: Value + 'static>(
+pub(super) fn rows<K: Key + 'static, V: Value + 'static>(
     database: &Database,
     name: &str,
     format: impl Fn(K::SelfType<'_>, V::SelfType<'_>) -> String,
@@ -214,26 +214,4 @@ async fn check_aliases(release: &str) {
     }
     aliases::call_as_each_client(&server).await;
     assert_eq!(server.executions(), 0);
-}
-
-#[tokio::test]
-#[cfg_attr(not(unix), ignore = "needs an `Instant` from before the start of the machine")]
-async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
-    for release in ["f715cfd7", "71c31bd5", "90640fc8"] {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("orders");
-        fs::write(&path, unpack_file(release, "orders.redb.gz")).unwrap();
-
-        orders::check_retries(RedbStore::open(path, limits()).unwrap()).await;
-    }
-}
-
-#[tokio::test]
-#[cfg_attr(not(unix), ignore = "needs an `Instant` from before the start of the machine")]
-async fn open_orders_of_71c31bd5_continue_from_their_journals() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("journals");
-    fs::write(&path, unpack_file("71c31bd5", "journals.redb.gz")).unwrap();
-
-    journals::check_retries(RedbStore::open(path, limits()).unwrap()).await;
 }

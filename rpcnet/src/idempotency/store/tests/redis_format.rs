@@ -2,13 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use data_encoding::HEXLOWER;
 use uuid::Uuid;
 
 use super::{
-    Caller, Case, Encoding, NEW_IDENTITY, RECORDS, SAME_IDENTITY, TestRedis, call, client, journals, limits,
-    orders, read_fixture, recorded_result,
-    redis_dump::{dump, is_binary, query},
+    Caller, Case, Encoding, NEW_IDENTITY, RECORDS, SAME_IDENTITY, TestRedis, call, client, limits,
+    read_fixture, recorded_result,
+    redis_dump::{dump, entries, load, query},
     repeat_calls, request_id, start_server,
 };
 use crate::{
@@ -28,38 +27,13 @@ pub(super) fn settings(limits: CacheLimits) -> RedisSettings {
     }
 }
 
-fn read_text(release: &str, name: &str) -> String {
+pub(super) fn read_text(release: &str, name: &str) -> String {
     String::from_utf8(read_fixture(release, name)).unwrap()
 }
 
-/// Returns the type, the key, the field and the value of each entry of a dump.
-fn entries(dump: &str) -> Vec<[&str; 4]> {
-    let mut entries = Vec::new();
-    for line in dump.lines() {
-        let words: Vec<_> = line.split(' ').collect();
-        let fields = words[2..].iter().map(|entry| entry.split_once('=').unwrap());
-        entries.extend(fields.map(|(field, value)| [words[0], words[1], field, value]));
-    }
-    entries
-}
-
 pub(super) async fn restore(redis: &TestRedis, release: &str, limits: CacheLimits) -> RedisStore {
-    load(redis, &read_text(release, "records.redis"));
+    load(&redis.url(), &read_text(release, "records.redis"));
     redis.connect_store(settings(limits)).await
-}
-
-pub(super) fn load(redis: &TestRedis, dump: &str) {
-    let mut commands = redis::pipe();
-    for entry in entries(dump) {
-        match entry {
-            ["hash", key, field, value] if is_binary(field) => {
-                commands.hset(key, field, HEXLOWER.decode(value.as_bytes()).unwrap())
-            }
-            ["hash", key, field, value] => commands.hset(key, field, value),
-            [_, key, member, score] => commands.zadd(key, member, score),
-        };
-    }
-    commands.exec(&mut redis::Client::open(redis.url()).unwrap()).unwrap();
 }
 
 /// Returns the entries of a dump. Times, fences and tokens are replaced by their lengths.
@@ -213,7 +187,7 @@ async fn a_namespace_since_17f69c7e_keeps_its_records_and_its_cluster() {
 
 async fn check_namespace(release: &str) {
     let redis = TestRedis::start(&[]);
-    load(&redis, &read_text(release, "namespace.redis"));
+    load(&redis.url(), &read_text(release, "namespace.redis"));
 
     let store =
         RedisStore::connect(&format!("{}?namespace=shop", redis.url()), settings(limits())).await.unwrap();
@@ -224,29 +198,4 @@ async fn check_namespace(release: &str) {
     for callers in [SAME_IDENTITY, NEW_IDENTITY] {
         repeat_calls(&server, &[Encoding::Bincode], callers, recorded_result).await;
     }
-}
-
-#[tokio::test]
-#[ignore = "needs Redis"]
-async fn open_orders_since_f715cfd7_continue_from_their_log_of_steps() {
-    for release in ["f715cfd7", "71c31bd5", "90640fc8"] {
-        let redis = TestRedis::start(&[]);
-        load(&redis, &read_text(release, "orders.redis"));
-
-        orders::check_retries(redis.connect_store(settings(limits())).await).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs Redis"]
-async fn open_orders_of_71c31bd5_continue_from_their_journals() {
-    let redis = TestRedis::start(&[]);
-    load(&redis, &read_text("71c31bd5", "journals.redis"));
-
-    // An upgrade does not restart Redis. The history of the generator's instance would look like a restart, which can lose entries.
-    let replication: String = query(&redis.url(), &["INFO", "replication"]);
-    let history = replication.lines().find_map(|line| line.strip_prefix("master_replid:")).unwrap();
-    query::<()>(&redis.url(), &["HSET", "{rpcnet}:meta", "history", history]);
-
-    journals::check_retries(redis.connect_store(settings(limits())).await).await;
 }

@@ -1,0 +1,173 @@
+//! Finds and claims the requests that are due.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rpcnet::{
+    store::RecordId,
+    workspace::{ClaimedRequest, Demand, Lane, RequestFacts},
+};
+use sqlx::{Row, postgres::PgRow};
+use tokio::time::Instant;
+
+use super::{
+    rows::{self, REQUEST_COLUMNS, STEP_COLUMNS, rows_with},
+    run,
+};
+use crate::{
+    error::DatabaseError,
+    sql::{NOW_MICROS, bigint, interval, micros_of, random_bigint, text, timestamp, uuid},
+    store::records::Records,
+};
+
+/// A search from the start of the lanes is repeated after this multiple of its time.
+const FULL_SEARCH_PAUSE_FACTOR: u32 = 50;
+const FULL_SEARCH_PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// The first start of a step is flushed, and that covers the claim.
+const UNFLUSHED: &str = "SET LOCAL synchronous_commit = off";
+
+/// All that one search for due requests leaves to the next.
+///
+/// Beside a long transaction, the index keeps an entry for each earlier run. If these make a search slow, the next ones continue where it
+/// has ended. A request that was locked or made due by an operator then waits for the next full search.
+#[derive(Default)]
+pub(super) struct Search {
+    /// A time of the database in Unix microseconds, and the arrival of its reply.
+    clock: Option<(i64, Instant)>,
+    full_search_at: Option<Instant>,
+    looked_until: BTreeMap<(u64, Lane), i64>,
+}
+
+impl Search {
+    /// Returns a time that the database has passed. If it stalls before it runs the next statement, the claims that expire meanwhile are
+    /// later.
+    fn database_time(&self) -> Option<i64> {
+        self.clock.map(|(micros, read_at)| micros + read_at.elapsed().as_micros() as i64)
+    }
+}
+
+pub(super) async fn take_due(
+    records: &Records,
+    cluster: &str,
+    demands: &[Demand],
+    takes_expired: bool,
+) -> Result<Vec<ClaimedRequest>, DatabaseError> {
+    let (search, started_at) = (&records.requests.search, Instant::now());
+    let demands = Vec::from_iter(demands.iter().filter(|demand| demand.room > 0));
+    let is_full = search.lock().full_search_at.is_none_or(|time| time <= started_at);
+
+    let statement = take_due_sql(records, &search.lock(), cluster, &demands, is_full, takes_expired);
+    let rows = run(records, &statement, Duration::ZERO).await?;
+
+    let mut search = search.lock();
+    search.clock = Some((rows.last().ok_or(DatabaseError::Protocol)?.try_get(0)?, Instant::now()));
+    if is_full {
+        let pause = started_at.elapsed() * FULL_SEARCH_PAUSE_FACTOR;
+        search.full_search_at = Some(started_at + pause.min(FULL_SEARCH_PAUSE_MAX));
+    }
+
+    let ends = rows_with(&rows, "looked_until").filter_map(|row| row.try_get::<i64, _>("looked_until").ok());
+    search.looked_until.extend(demands.iter().map(|demand| (demand.method_id, demand.lane)).zip(ends));
+    parse_claimed(&rows, started_at)
+}
+
+fn take_due_sql(
+    records: &Records,
+    search: &Search,
+    cluster: &str,
+    demands: &[&Demand],
+    is_full: bool,
+    takes_expired: bool,
+) -> String {
+    let never = || "'-infinity'".to_owned();
+    let claim = claim_arguments(
+        records,
+        &search.database_time().filter(|_| takes_expired).map_or_else(never, timestamp),
+    );
+
+    let mut statements = UNFLUSHED.to_owned();
+    for &&Demand { method_id, lane, room } in demands {
+        let since = search
+            .looked_until
+            .get(&(method_id, lane))
+            .filter(|_| !is_full)
+            .copied()
+            .map_or_else(never, timestamp);
+        let source = format!(
+            "{}.claim_due({}, {}, {}, {room}, {since}, {claim}) c",
+            records.database.schema,
+            text(cluster),
+            bigint(method_id),
+            lane as u8,
+        );
+        statements += &format!("; {}", select_claimed(&source));
+    }
+    format!("{statements}; SELECT {NOW_MICROS}")
+}
+
+pub(super) async fn take(
+    records: &Records,
+    record: RecordId,
+) -> Result<Option<ClaimedRequest>, DatabaseError> {
+    let (schema, started_at) = (&records.database.schema, Instant::now());
+    let source = format!(
+        "(SELECT q FROM {schema}.requests q WHERE id = {} FOR NO KEY UPDATE SKIP LOCKED) locked, {schema}.claim_request(locked.q, {}) c",
+        uuid(record.to_bits()),
+        claim_arguments(records, "now()"),
+    );
+
+    let rows = run(records, &format!("{UNFLUSHED}; {}", select_claimed(&source)), Duration::ZERO).await?;
+    Ok(parse_claimed(&rows, started_at)?.pop())
+}
+
+fn claim_arguments(records: &Records, expired_before: &str) -> String {
+    let [lease, window] = [records.settings.lease, records.settings.window].map(interval);
+    format!("{}, {lease}, {window}, {expired_before}", random_bigint())
+}
+
+/// `source` has rows of the type `claimed_row`, with the name `c`.
+fn select_claimed(source: &str) -> String {
+    format!(
+        "SELECT {REQUEST_COLUMNS}, q.arguments, q.accepts_dropped_fields, {} AS gap_micros, c.fence, c.has_crashed, c.has_steps, \
+             {STEP_COLUMNS}, {} AS looked_until \
+         FROM {source}, LATERAL (SELECT (c.request).*) q, LATERAL (SELECT (c.step).*) s",
+        micros_of("clock_timestamp() - q.gap_since"),
+        micros_of("c.looked_until"),
+    )
+}
+
+/// The steps of a request follow it.
+fn parse_claimed(rows: &[PgRow], sent_at: Instant) -> Result<Vec<ClaimedRequest>, DatabaseError> {
+    let mut claimed = Vec::<ClaimedRequest>::new();
+
+    for row in rows_with(rows, "fence") {
+        if let Some(fence) = row.try_get::<Option<i64>, _>("fence")? {
+            let facts = RequestFacts {
+                gap_since: rows::parse_since(row, "gap_micros", sent_at)?,
+                accepts_dropped_fields: row.try_get("accepts_dropped_fields")?,
+                holds: false,
+            };
+            claimed.push(ClaimedRequest {
+                record: rows::parse_record(row)?,
+                fence: fence.cast_unsigned(),
+                request: rows::parse_request(row)?,
+                history: rows::parse_history(row)?,
+                stop: rows::parse_stop(row)?,
+                has_crashed: row.try_get("has_crashed")?,
+                facts,
+                steps: row.try_get::<bool, _>("has_steps")?.then(Vec::new),
+            });
+        } else if let Some(step) = rows::parse_step(row, sent_at)? {
+            claimed
+                .last_mut()
+                .and_then(|last| last.steps.as_mut())
+                .ok_or(DatabaseError::Protocol)?
+                .push(step);
+        }
+    }
+
+    for steps in claimed.iter_mut().flat_map(|claimed| &mut claimed.steps) {
+        steps.sort_by_key(|step| step.number);
+    }
+    Ok(claimed)
+}

@@ -1,0 +1,153 @@
+//! Stores a new request, and the steps of its runs.
+
+use std::time::Instant;
+
+use rpcnet::{
+    Identity,
+    store::{Claim, StoreError},
+    workspace::{DurableRequest, NextRun, Opened, RunHistory, StepRow, StepWrite, WriteKind, Written},
+};
+use sqlx::Row;
+
+use super::install;
+use crate::{
+    error::DatabaseError,
+    sql::{NOW_MICROS, bigint, bytea, interval, or_null, random_bigint, readable_text, text, uuid},
+    store::records::Records,
+};
+
+pub(super) async fn open(
+    records: &Records,
+    claim: &Claim,
+    request: &DurableRequest,
+    adopts: Option<u64>,
+) -> Result<Opened, StoreError> {
+    let mut may_have_run = false;
+    let result = async {
+        install(records).await?;
+        let first_sent_at = if adopts.is_none() { first_sent_at_sql(records, claim).await? } else { None };
+
+        let call = open_call(records, claim, request, adopts, first_sent_at);
+        records.requests.unflushed.call(claim.record, &call, &mut may_have_run).await
+    };
+
+    match result.await.as_deref() {
+        Ok("exists") => Ok(Opened::Exists),
+        Ok("forgotten") => Ok(Opened::MaybeForgotten),
+        Ok(fence) => fence.parse().map(Opened::Claimed).map_err(|_| StoreError::UnknownFormat),
+        Err(error) if error.is_lock_timeout() => Ok(Opened::Exists),
+        Err(error) if may_have_run => Err(error.clone().into()),
+        Err(error) => Ok(Opened::NotStored(error.clone().into())),
+    }
+}
+
+/// Returns the time of the first attempt of a retry in Unix microseconds, by the clock of the database.
+async fn first_sent_at_sql(records: &Records, claim: &Claim) -> Result<Option<String>, DatabaseError> {
+    if claim.first_attempt_age().is_none() {
+        return Ok(None);
+    }
+
+    let now: i64 = records.database.run(&format!("SELECT {NOW_MICROS}")).await?.try_get(0)?;
+    let age = claim.first_attempt_age().unwrap_or_default().as_micros().try_into().unwrap_or(now);
+    Ok(Some(format!("CASE WHEN {} THEN 0 ELSE {} END", records.has_failed_over_sql(), now - age - 1)))
+}
+
+fn open_call(
+    records: &Records,
+    claim: &Claim,
+    request: &DurableRequest,
+    adopts: Option<u64>,
+    first_sent_at: Option<String>,
+) -> String {
+    let name = |identity: &Option<Identity>| bytea(identity.as_ref().map(|name| name.as_str().as_bytes()));
+
+    let arguments = [
+        uuid(records.secret),
+        uuid(claim.record.to_bits()),
+        uuid(claim.fingerprint.to_bits()),
+        uuid(claim.value_fingerprint.to_bits()),
+        random_bigint().to_string(),
+        or_null(adopts.map(bigint)),
+        or_null(first_sent_at),
+        interval(records.settings.lease),
+        interval(records.settings.window),
+        text(&request.cluster),
+        text(&request.method),
+        bigint(request.method_id),
+        uuid(request.request_id.as_u128()),
+        readable_text(request.caller()),
+        name(&request.owner),
+        name(&request.identity),
+        readable_text(request.trace.map(|trace| trace.to_string()).as_deref()),
+        text(&request.arguments),
+    ];
+    format!("open_request({})", arguments.join(", "))
+}
+
+pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Written, StoreError> {
+    let StepWrite { record, fence, steps, kind } = write;
+    let steps = Vec::from_iter(steps.iter().map(step_sql)).join(", ");
+    let claim_and_steps = format!(
+        "{}, {fence}, ARRAY[{steps}]::{}.step_change[]",
+        uuid(record.to_bits()),
+        records.database.schema
+    );
+
+    let call = match kind {
+        WriteKind::Progress | WriteKind::Marks => format!("write_steps({claim_and_steps})"),
+        WriteKind::Respond(response) => {
+            format!("respond({claim_and_steps}, {})", bytea(Some(&response.to_bytes())))
+        }
+        WriteKind::Release(next) => format!("leave_open({claim_and_steps}, {})", next_run_sql(next)),
+        WriteKind::Facts(facts) => format!(
+            "write_facts({claim_and_steps}, {}, {}, {})",
+            age_sql(facts.gap_since),
+            facts.accepts_dropped_fields,
+            facts.holds
+        ),
+    };
+
+    let calls = if matches!(kind, WriteKind::Marks) { &records.requests.unflushed } else { &records.flushed };
+    match calls.call(*record, &call, &mut false).await?.as_str() {
+        "stored" => Ok(Written::Stored),
+        "after_response" => Ok(Written::AfterResponse),
+        "locked" => Ok(Written::Locked),
+        "fenced" => Err(StoreError::Fenced),
+        _ => Err(StoreError::UnknownFormat),
+    }
+}
+
+/// Returns a value of the type `step_change`.
+fn step_sql(step: &StepRow) -> String {
+    format!(
+        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+        step.number,
+        bytea(Some(step.name.as_bytes())),
+        uuid(step.id.as_u128()),
+        bytea(step.value.as_ref().map(|value| value.json.as_bytes())),
+        step.value.as_ref().is_some_and(|value| value.is_error),
+        age_sql(step.in_doubt_since),
+        or_null(step.call.map(|call| bigint(call.method))),
+        or_null(step.call.map(|call| format!("'{}'", call.state.as_str()))),
+        step.is_optional,
+        step.accepts_dropped_fields,
+        bytea(step.earlier_calls.as_deref().map(str::as_bytes)),
+    )
+}
+
+fn next_run_sql(next: &NextRun) -> String {
+    let RunHistory { failures, crashes, lane, .. } = next.history;
+
+    format!(
+        "{}, {failures}, {crashes}, {}, {}, {}, {}",
+        or_null(next.run_in.map(interval)),
+        lane as u8,
+        readable_text(next.stop.step.as_deref()),
+        readable_text(next.stop.error.as_deref()),
+        or_null(next.stop.obstacle.map(|obstacle| format!("'{}'", obstacle.as_str()))),
+    )
+}
+
+fn age_sql(since: Option<Instant>) -> String {
+    or_null(since.map(|time| interval(tokio::time::Instant::from(time).elapsed())))
+}

@@ -1,0 +1,153 @@
+//! The stored steps of a durable request, and their writes. Not part of the API.
+
+use std::time::Instant;
+
+use uuid::Uuid;
+
+use super::runs::NextRun;
+use crate::idempotency::values::{RecordId, StoredResponse};
+
+/// One step of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StepRow {
+    /// Its position among the steps of its request, from 0 and without gaps.
+    pub number: u32,
+    /// The name that the handler has given it.
+    pub name: String,
+    /// The id that its function gets.
+    pub id: Uuid,
+    /// Its value, once its function has returned one.
+    pub value: Option<StepValue>,
+    /// The time from which its keyed call may have reached a server. Each start sets it, and only a run that has sent nothing clears it.
+    pub in_doubt_since: Option<Instant>,
+    /// The keyed call that it has made since then.
+    pub call: Option<StepCallMark>,
+    /// Whether a run need not reach it: an operator has allowed or skipped it, or it is the answer of `Context::patched`.
+    pub is_optional: bool,
+    /// Whether an operator has accepted that a run drops fields of its value.
+    pub accepts_dropped_fields: bool,
+    /// The calls that an earlier release has recorded for it, in JSON.
+    pub earlier_calls: Option<String>,
+}
+
+impl StepRow {
+    /// Creates the row of a step that has not started.
+    pub fn new(number: u32, name: String, id: Uuid) -> Self {
+        Self {
+            number,
+            name,
+            id,
+            value: None,
+            in_doubt_since: None,
+            call: None,
+            is_optional: false,
+            accepts_dropped_fields: false,
+            earlier_calls: None,
+        }
+    }
+}
+
+/// The stored value of a step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StepValue {
+    /// The value in JSON.
+    pub json: String,
+    /// Whether it is the error of a method, which `Context::run_call` has put inside `Ok`.
+    pub is_error: bool,
+}
+
+/// The keyed call of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StepCallMark {
+    /// The id of the called method in its records.
+    pub method: u64,
+    /// The result of the call so far.
+    pub state: CallState,
+}
+
+/// The result of the keyed call of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallState {
+    /// It has no response.
+    Sent,
+    /// Its service has a record without a response, and refuses the id for good.
+    Interrupted,
+    /// Its service has recorded an error.
+    Failed,
+    /// It has succeeded.
+    Answered,
+}
+
+impl CallState {
+    /// All states.
+    pub const ALL: [Self; 4] = [Self::Sent, Self::Interrupted, Self::Failed, Self::Answered];
+
+    /// Returns the name that stores keep.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Sent => "sent",
+            Self::Interrupted => "interrupted",
+            Self::Failed => "failed",
+            Self::Answered => "answered",
+        }
+    }
+}
+
+/// One write of the holder of a claim.
+#[derive(Debug, Clone)]
+pub struct StepWrite {
+    /// The record of the request.
+    pub record: RecordId,
+    /// The fence of the claim.
+    pub fence: u64,
+    /// The steps that are new or have changed, in their order. A store never removes a value, and never makes a doubt younger.
+    pub steps: Vec<StepRow>,
+    /// All else that the transaction does.
+    pub kind: WriteKind,
+}
+
+/// The purpose of a write.
+#[derive(Debug, Clone)]
+pub enum WriteKind {
+    /// Stores starts and values. It can arrive late, so it clears no doubt and no mark of a call.
+    Progress,
+    /// Like `Progress`, without a wait for the disk.
+    Marks,
+    /// Stores the facts of the request. Its steps are rows from then on. It can arrive late, like `Progress`.
+    Facts(RequestFacts),
+    /// Ends the request with this response.
+    Respond(StoredResponse),
+    /// Ends the claim, and leaves the request open. A held request stays held.
+    Release(NextRun),
+}
+
+/// The facts about a request that a conversion or an operator adds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RequestFacts {
+    /// The time from which an earlier release may have run steps without storing them. Each new step is in doubt since then.
+    pub gap_since: Option<Instant>,
+    /// Whether an operator has accepted that a run drops fields of the arguments.
+    pub accepts_dropped_fields: bool,
+    /// Whether the write holds the request for an operator. A store does not return it.
+    pub holds: bool,
+}
+
+/// The result of a write with a valid fence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    /// The write is stored.
+    Stored,
+    /// The steps are stored, but the run had already ended the request, as with a commit of its handler.
+    AfterResponse,
+    /// Another transaction has locked the request. Repeat the write.
+    Locked,
+}
+
+/// The steps of a request in the form of releases 0.2.4 and 0.2.5.
+#[derive(Debug, Clone, Default)]
+pub struct EarlierJournal {
+    /// The entries, in the order of their indexes.
+    pub entries: Vec<Vec<u8>>,
+    /// Whether the store may have lost writes since the last entry.
+    pub may_lack_entries: bool,
+}

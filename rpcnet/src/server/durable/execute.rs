@@ -1,0 +1,297 @@
+//! Runs the handler of a durable request once. Then it ends the request, or leaves it open for the next run.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    arguments::json_message,
+    held_request::HeldRequest,
+    report::{self, log},
+    schedule,
+    state::Engine,
+    steps::{Failure, Progress, Run, Severity, Urgency},
+};
+use crate::{
+    base::{Code, Executed, Reason, ResponseKind, Status, log_limit::warning_due, scheduling::requeue},
+    call::{Context, KeyedExecution, Response},
+    codec::Codecs,
+    idempotency::{
+        DurableRequest, NextRun, WriteKind, Written,
+        store::{StoreError, StoredResponse},
+    },
+    server::{
+        call::execution::Execution,
+        routing::{handler::ReceivedRequest, route::Route},
+    },
+    wire::truncate_text,
+};
+
+/// The maximum size of a result in JSON. Its write must fit into the timeout of the store.
+const RESULT_BYTES_MAX: usize = 8 << 20;
+
+/// The part of the handler's error that its caller gets.
+const ERROR_BYTES_MAX: usize = 512;
+
+/// The part of the text for the error of a step that the handler has tolerated. The handler's own error follows, and matters more.
+const TOLERATED_ERROR_BYTES_MAX: usize = 128;
+
+/// The party that has started a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    NewRequest,
+    /// A call whose request has begun before its method became durable.
+    AdoptedRequest,
+    Runner,
+}
+
+/// The end of a run, for its caller.
+#[derive(Debug)]
+pub(super) enum RunEnd {
+    Responded(StoredResponse),
+    Failed(Status),
+    /// The request has continued or ended without this run, so only the store knows its state.
+    Superseded,
+}
+
+/// Fixes the order in which an aborted run drops its parts. Its last write must have the ends of its steps.
+struct HeldExecution {
+    execution: Execution,
+    held: HeldRequest,
+}
+
+/// Runs a request that has its permit.
+pub(super) async fn execute(
+    engine: &Engine,
+    route: &Arc<Route>,
+    mut request: ReceivedRequest,
+    mut held: HeldRequest,
+    origin: Origin,
+) -> RunEnd {
+    let is_step = request.context.head().step_of.is_some();
+    let progress = match held.take_steps().await {
+        Ok(rows) => Progress::new(rows, held.facts.gap_since),
+        Err(failure) => return leave_open(engine, held, &failure, is_step).await,
+    };
+
+    let run = Run::new(
+        Arc::clone(&held.request),
+        progress,
+        held.claim.for_handler(),
+        (origin != Origin::Runner).then(|| request.context.clone()),
+        origin != Origin::NewRequest,
+        engine.records().is_shared(),
+        engine.warned_calls.clone(),
+    );
+    held.run = Some(Arc::clone(&run));
+
+    // The first run gets only what each later one can have, so that a mistake shows in the first test.
+    let context = request.context.fork_without_metadata();
+    context.set_running_request(Arc::clone(&run));
+    request.context = context.clone();
+    request.payload = json_message(&held.request.arguments);
+    request.response_codecs = Codecs::ONLY_JSON;
+
+    let mut running = HeldExecution { execution: Execution::new(route, request), held };
+    // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
+    requeue().await;
+
+    let result = tokio::select! {
+        biased;
+        () = running.held.lost() => Err(StoreError::Fenced),
+        result = &mut running.execution => Ok(result),
+        error = write_steps(&running.held, &run) => Err(error),
+    };
+
+    // The permit stays until the last write, so that admission also limits the runs that wait for the store.
+    let _permit = running.execution.request.permits.server.take();
+    let HeldExecution { execution, held } = running;
+    drop(execution);
+    if run.end() {
+        context.cancel();
+    }
+
+    // No error of a stored request may count as not executed.
+    context.response_extras().is_not_executed = false;
+
+    match (run.committed_response(), result) {
+        (Some(response), _) => end_after_commit(held, &run, response).await,
+        (None, Err(error)) => end_without_store(engine, &held.request, &error),
+        (None, Ok(result)) => match judge(route, &context, &run, result) {
+            Ok(response) => respond(engine, held, response, origin).await,
+            Err(failure) => leave_open(engine, held, &failure, is_step).await,
+        },
+    }
+}
+
+/// Stores the starts and the values of the steps while the handler runs, one write after the other.
+async fn write_steps(held: &HeldRequest, run: &Run) -> StoreError {
+    loop {
+        let waiting = run.next_write().await;
+        let steps = run.progress.lock().take_changes();
+        if steps.is_empty() && waiting.is_empty() {
+            continue;
+        }
+
+        let has_only_marks =
+            !waiting.is_empty() && waiting.iter().all(|(urgency, _)| *urgency == Urgency::Visible);
+        let kind = if has_only_marks { WriteKind::Marks } else { WriteKind::Progress };
+        let written = match held.write(steps, kind).await {
+            Ok(written) => written,
+            Err(error) => return error,
+        };
+
+        run.progress.lock().confirm_changes();
+        if written == Written::Stored {
+            for (_, step) in waiting {
+                // Sending fails if the handler has dropped the step.
+                let _ = step.send(());
+            }
+        }
+    }
+}
+
+/// Returns the response that ends the request, or the reason why it stays open.
+fn judge(
+    route: &Route,
+    context: &Context,
+    run: &Arc<Run>,
+    result: Result<Response, Status>,
+) -> Result<StoredResponse, Failure> {
+    let failure = match result {
+        Ok(response)
+            if response.kind == ResponseKind::Ok || context.is_marked_as_final(route.method, &response) =>
+        {
+            match run.check_may_end() {
+                Ok(()) if response.payload.len() <= RESULT_BYTES_MAX => {
+                    return Ok(StoredResponse::new(&response));
+                }
+                Ok(()) => result_too_large(response.payload.len()),
+                Err(status) => Failure::new(Severity::Transient, status.message().to_owned()),
+            }
+        }
+        Ok(error) => {
+            let text = error.error_text(route.method);
+            unmarked_error(run.progress.lock().failure(), truncate_text(&text, ERROR_BYTES_MAX))
+        }
+        Err(status) => return Err(handler_failed(run.progress.lock().failure(), &status)),
+    };
+
+    let mut progress = run.progress.lock();
+    progress.fail(failure.clone());
+    Err(progress.failure().cloned().unwrap_or(failure))
+}
+
+fn result_too_large(bytes: usize) -> Failure {
+    let message = format!(
+        "its result has {bytes} bytes in JSON, and a durable method stores at most {} MiB; store it elsewhere, and return its key",
+        RESULT_BYTES_MAX >> 20
+    );
+    Failure::new(Severity::Held, message)
+}
+
+/// `tolerated` is the failure of a step that has not kept the handler from ending the request.
+fn unmarked_error(tolerated: Option<&Failure>, text: &str) -> Failure {
+    let message = format!(
+        "the method has returned an error (if it is a refusal and no outage, pass exactly that value through `Context::final_error`): {text}"
+    );
+
+    let step_error = tolerated.and_then(|failure| failure.cause.as_deref());
+    let cause = step_error.map(|error| {
+        format!(
+            "the step has returned \"{}\", and {message}",
+            truncate_text(error, TOLERATED_ERROR_BYTES_MAX)
+        )
+    });
+
+    let mut failure = Failure::new(Severity::Transient, message).caused_by(cause);
+    failure.step = tolerated.and_then(|failure| failure.step.clone());
+    failure
+}
+
+/// A panic drops its step, which would otherwise look like the cause.
+fn handler_failed(of_step: Option<&Failure>, status: &Status) -> Failure {
+    if let Some(held) = of_step.filter(|failure| failure.severity == Severity::Held) {
+        return held.clone();
+    }
+
+    let message = match status.reason() {
+        Reason::Panicked => "the method has panicked (see the log of the worker)".to_owned(),
+        _ => format!("the run has failed ({})", status.code()),
+    };
+    let mut failure = Failure::new(Severity::Transient, message).caused_by(Some(status.error_text()));
+    failure.step = of_step.and_then(|failure| failure.step.clone());
+    failure
+}
+
+async fn respond(engine: &Engine, held: HeldRequest, response: StoredResponse, origin: Origin) -> RunEnd {
+    let request = Arc::clone(&held.request);
+
+    match held.end(WriteKind::Respond(response.clone())).await {
+        Ok(Written::Stored) => {
+            if origin == Origin::Runner
+                && let Some(suppressed) = warning_due("finished request", &request.method)
+            {
+                log!(info, request, suppressed, "the workers have finished a durable request");
+            }
+            RunEnd::Responded(response)
+        }
+        Ok(_) => RunEnd::Superseded,
+        // The next run or a cancel could contradict a result that is not stored.
+        Err(error) => end_without_store(engine, &request, &error),
+    }
+}
+
+/// Stores the last value for operators. The request has ended, so the commit did not have to wait for it.
+async fn end_after_commit(held: HeldRequest, run: &Run, response: StoredResponse) -> RunEnd {
+    let _ = held.end(WriteKind::Respond(response.clone())).await;
+
+    let progress = run.progress.lock();
+    let Some(failure) = progress.failure().filter(|failure| failure.severity == Severity::Blocked) else {
+        return RunEnd::Responded(response);
+    };
+
+    let error = &failure.message;
+    log!(error, run.request, error, "a durable request has committed its result before a step");
+    let message = format!("the request has committed its result, but {error}");
+    RunEnd::Failed(Status::with_code(
+        Code::FailedPrecondition,
+        Reason::StepIncomplete,
+        Executed::Yes,
+        message,
+    ))
+}
+
+/// Sets the next run. `is_step` is true if the caller is a step of another request.
+async fn leave_open(engine: &Engine, held: HeldRequest, failure: &Failure, is_step: bool) -> RunEnd {
+    let request = Arc::clone(&held.request);
+    let after_failure = || schedule::after_failure(held.claim.record, held.history, failure.to_stop());
+    let next = match failure.severity {
+        Severity::Moved => held.unchanged_run(Duration::ZERO),
+        Severity::Held => NextRun { run_in: None, ..after_failure() },
+        _ => after_failure(),
+    };
+
+    match held.end(WriteKind::Release(next.clone())).await {
+        Ok(Written::Stored) if failure.severity != Severity::Moved => {}
+        Ok(_) => return RunEnd::Superseded,
+        Err(error) => return end_without_store(engine, &request, &error),
+    }
+
+    report::log_failure(&request, &next, failure.outlook());
+    RunEnd::Failed(match is_step {
+        true => report::incomplete(failure.outlook(), &report::describe_stop(&next.stop, true)),
+        false => failure.to_status(),
+    })
+}
+
+fn end_without_store(engine: &Engine, request: &DurableRequest, error: &StoreError) -> RunEnd {
+    if matches!(error, StoreError::Fenced) {
+        log!(info, request, "a run has stopped, because its request was cancelled or taken over");
+        engine.runner_needed.notify_one();
+        return RunEnd::Superseded;
+    }
+
+    // The request may not be on the disk yet, so this error does not promise that the workers continue it.
+    let message = "the request has no result, because its store is unavailable (the log of the server has the cause); retry with the \
+                   same request id";
+    RunEnd::Failed(Status::new(Reason::StepIncomplete, Executed::Unknown, message))
+}

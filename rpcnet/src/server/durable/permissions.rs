@@ -1,0 +1,123 @@
+//! The changes with which an operator removes the obstacle of a request, after a check of its data. Pure.
+
+use uuid::Uuid;
+
+use crate::{
+    client::requests::Action,
+    idempotency::{CallState, Obstacle, RequestFacts, RequestKey, StepRow, Stop},
+};
+
+/// The state of a request that an operator has claimed.
+pub(super) struct Obstructed<'a> {
+    pub(super) key: RequestKey<'a>,
+    pub(super) stop: &'a Stop,
+    pub(super) steps: Vec<StepRow>,
+    pub(super) facts: &'a mut RequestFacts,
+}
+
+impl Obstructed<'_> {
+    /// Returns the step that an action changes, or the reason why it does not apply. `new_id` is a random id.
+    pub(super) fn apply(mut self, action: &Action, new_id: Uuid) -> Result<Option<StepRow>, String> {
+        match action {
+            Action::Allow { step, with_new_id: false } => self.allow(step).map(Some),
+            Action::Allow { step, with_new_id: true } => self.renew_id(step, new_id).map(Some),
+            Action::Skip { step } => self.skip(step).map(Some),
+            Action::AcceptDroppedField => self.accept_dropped_field(),
+            Action::Retry | Action::Cancel => Ok(None),
+        }
+    }
+
+    fn allow(&mut self, name: &str) -> Result<StepRow, String> {
+        if self.stop.obstacle == Some(Obstacle::NewStep) {
+            self.check_stopped_at(name, "new")?;
+            let row = StepRow::new(self.steps.len() as u32, name.to_owned(), self.key.step_id(name));
+            return Ok(StepRow { is_optional: true, in_doubt_since: self.facts.gap_since, ..row });
+        }
+
+        let row = self.refused_step(name)?;
+        if row.call.is_some_and(|call| call.state == CallState::Interrupted) {
+            return Err(format!(
+                "the service of step {name:?} has a record of its id, and would refuse it again; check also the providers that it calls, \
+                 and allow the step with a new id (`--new-id`)"
+            ));
+        }
+        Ok(StepRow { in_doubt_since: None, call: None, earlier_calls: None, ..row })
+    }
+
+    /// Without a refusal or a recorded error, the first call can still take effect beside the new one.
+    fn renew_id(&mut self, name: &str, id: Uuid) -> Result<StepRow, String> {
+        let has_record = |row: &&StepRow| {
+            row.value.is_none()
+                && row
+                    .call
+                    .is_some_and(|call| matches!(call.state, CallState::Failed | CallState::Interrupted))
+        };
+
+        let number = match self.steps.iter().filter(has_record).find(|row| row.name == name) {
+            Some(row) => row.number,
+            None => self.refused_step(name)?.number,
+        };
+        Ok(StepRow::new(number, name.to_owned(), id))
+    }
+
+    fn skip(&mut self, name: &str) -> Result<StepRow, String> {
+        if !matches!(self.stop.obstacle, Some(Obstacle::NewStep | Obstacle::UnreachedStep)) {
+            return Err(
+                "its last run has not stopped because of an unreached step, so it needs no permission"
+                    .to_owned(),
+            );
+        }
+
+        let row = self.take(name)?;
+        if row.value.is_some() || row.call.is_some_and(|call| call.state == CallState::Answered) {
+            return Err(format!(
+                "step {name:?} has taken effect, and cannot be skipped; deploy code that reaches it, as with `Context::patched`, or \
+                 cancel the request"
+            ));
+        }
+        Ok(StepRow { is_optional: true, ..row })
+    }
+
+    fn accept_dropped_field(&mut self) -> Result<Option<StepRow>, String> {
+        if self.stop.obstacle != Some(Obstacle::DroppedField) {
+            return Err(
+                "its last run has not stopped at a dropped field, so it needs no permission".to_owned()
+            );
+        }
+
+        let Some(name) = &self.stop.step else {
+            self.facts.accepts_dropped_fields = true;
+            return Ok(None);
+        };
+        Ok(Some(StepRow { accepts_dropped_fields: true, ..self.take(name)? }))
+    }
+
+    fn refused_step(&mut self, name: &str) -> Result<StepRow, String> {
+        if self.stop.obstacle != Some(Obstacle::Refused) {
+            return Err("its last run was not refused at a step, so it needs no permission".to_owned());
+        }
+        self.check_stopped_at(name, "refused")?;
+
+        let row = self.take(name)?;
+        if row.value.is_some() || row.call.is_some_and(|call| call.state == CallState::Answered) {
+            return Err(format!(
+                "the call of step {name:?} has succeeded, and would run twice; cancel the request, and complete it by hand"
+            ));
+        }
+        Ok(row)
+    }
+
+    fn check_stopped_at(&self, name: &str, kind: &str) -> Result<(), String> {
+        match self.stop.step.as_deref().unwrap_or_default() {
+            stopped_at if stopped_at == name => Ok(()),
+            other => Err(format!("its {kind} step is {other:?}, and not {name:?}")),
+        }
+    }
+
+    fn take(&mut self, name: &str) -> Result<StepRow, String> {
+        let index = self.steps.iter().position(|row| row.name == name);
+        index
+            .map(|index| self.steps.swap_remove(index))
+            .ok_or_else(|| format!("it has not begun a step {name:?}"))
+    }
+}

@@ -1,0 +1,22 @@
+//! Steps: the parts of a durable handler that run until their values are stored, and never afterwards.
+//!
+//! | file | content |
+//! |---|---|
+//! | `context`, `step_error` | the methods that a handler calls |
+//! | `open_step` | one running step, and its calls |
+//! | `run` | the state that a handler shares with the writer of its steps |
+//! | `progress`, `failure` | the rules of one run, without I/O |
+
+mod context;
+mod failure;
+mod open_step;
+mod progress;
+mod run;
+mod step_error;
+
+pub use self::step_error::StepError;
+pub(super) use self::{
+    failure::{Failure, Severity, unreadable},
+    progress::Progress,
+    run::{Run, Urgency},
+};

@@ -1,0 +1,327 @@
+//! The steps of a request during one run: which of them may start, and whether the request may end. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+use uuid::Uuid;
+
+use super::failure::{Failure, Severity};
+use crate::{
+    base::Status,
+    idempotency::{Obstacle, RequestKey, StepRow, StepValue},
+};
+
+/// The maximum number of steps of a request. Each rerun reads them all.
+const STEPS_MAX: usize = 50_000;
+
+/// The maximum size of their values together.
+const VALUES_BYTES_MAX: usize = 4 << 20;
+
+const NAME_BYTES_MAX: usize = 512;
+
+const PATCH_ADVICE: &str = "deploy code that has that step, use `Context::patched` for a changed one, and give each loop a stable order";
+
+const INSIDE_OK_ADVICE: &str = "the handler cannot continue or end after that error: if it is a refusal and no outage, let the step return \
+    it inside `Ok`, as `Context::run_call` does";
+
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    rows: Vec<StepRow>,
+    by_name: BTreeMap<String, usize>,
+    reached: BTreeSet<usize>,
+    /// The steps that earlier runs have begun, and that this one has not reached yet.
+    unreached: BTreeSet<usize>,
+    running: BTreeSet<usize>,
+    /// The answers of `Context::patched` that no step has followed yet. Other code can still take the request over until then.
+    new_patches: BTreeMap<String, bool>,
+    changed: BTreeSet<usize>,
+    /// The steps of the last write, until the store has confirmed it.
+    unconfirmed: BTreeSet<usize>,
+    value_bytes: usize,
+    gap_since: Option<Instant>,
+    failure: Option<Failure>,
+    has_ended: bool,
+}
+
+/// The state in which a run finds a step.
+#[derive(Debug)]
+pub(super) enum Reached {
+    Stored { value: StepValue, accepts_dropped_fields: bool },
+    WithoutValue(usize),
+    New,
+}
+
+/// A step that may run once its start is stored.
+#[derive(Debug)]
+pub(super) struct Started {
+    pub(super) row: StepRow,
+    /// Whether an earlier run may have sent its keyed call.
+    pub(super) was_in_doubt: bool,
+}
+
+impl Progress {
+    pub(crate) fn new(rows: Vec<StepRow>, gap_since: Option<Instant>) -> Self {
+        Self {
+            by_name: rows.iter().map(|row| row.name.clone()).zip(0..).collect(),
+            unreached: (0..rows.len()).filter(|index| !rows[*index].is_optional).collect(),
+            value_bytes: rows.iter().flat_map(|row| &row.value).map(|value| value.json.len()).sum(),
+            rows,
+            gap_since,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn reach(&mut self, name: &str) -> Result<Reached, Status> {
+        let Some(&index) = self.by_name.get(name) else { return Ok(Reached::New) };
+        if !self.reached.insert(index) {
+            return Err(self.fail(used_twice(name)));
+        }
+        self.unreached.remove(&index);
+
+        let StepRow { value, accepts_dropped_fields, .. } = &self.rows[index];
+        Ok(match value.clone() {
+            Some(value) => Reached::Stored { value, accepts_dropped_fields: *accepts_dropped_fields },
+            None => Reached::WithoutValue(index),
+        })
+    }
+
+    /// Returns whether a new step must wait until other branches of the handler have reached their steps.
+    pub(super) fn blocks_new_steps(&self) -> bool {
+        !self.unreached.is_empty() && self.failure.is_none() && !self.has_ended
+    }
+
+    /// Returns the number of reached steps, or `None` while a step runs. Until it stays the same, the handler can reach further ones.
+    pub(super) fn resting_point(&self) -> Option<usize> {
+        self.running.is_empty().then_some(self.reached.len())
+    }
+
+    /// Starts a step that no run has begun.
+    pub(super) fn start_new(
+        &mut self,
+        now: Instant,
+        request: RequestKey<'_>,
+        name: &str,
+    ) -> Result<Started, Status> {
+        if self.by_name.contains_key(name) {
+            return Err(self.fail(used_twice(name)));
+        }
+        self.check_may_continue(name)?;
+
+        if let Some(begun) = self.first_unreached() {
+            let problem = format!(
+                "is new, but this run has not reached step {begun:?}, which an earlier run has begun; {PATCH_ADVICE}, or check the data and \
+                 allow the new step (`--allow`)"
+            );
+            return Err(self.fail(Failure::blocked(Obstacle::NewStep, name, &problem)));
+        }
+        self.check_room(name)?;
+
+        for (patch, answer) in std::mem::take(&mut self.new_patches) {
+            let index = self.add(patch, Uuid::nil());
+            let value = StepValue { json: answer.to_string(), is_error: false };
+            (self.rows[index].value, self.rows[index].is_optional) = (Some(value), true);
+        }
+
+        let index = self.add(name.to_owned(), request.step_id(name));
+        self.rows[index].in_doubt_since = self.gap_since;
+        Ok(self.start(now, index))
+    }
+
+    /// Starts a step that has a row, and no value.
+    ///
+    /// It also runs after the failure of another step. The two are parallel, and that one could otherwise fail first in each run.
+    pub(super) fn restart(&mut self, now: Instant, index: usize) -> Result<Started, Status> {
+        let is_only_step_failure = self.failure.as_ref().is_some_and(|failure| {
+            matches!(failure.severity, Severity::Recorded | Severity::Transient | Severity::Lasting)
+        });
+
+        if self.rows[index].is_optional || !is_only_step_failure || self.has_ended {
+            self.check_may_continue(&self.rows[index].name.clone())?;
+        }
+        Ok(self.start(now, index))
+    }
+
+    fn start(&mut self, now: Instant, index: usize) -> Started {
+        self.running.insert(index);
+
+        let row = self.row_mut(index);
+        let was_in_doubt = row.in_doubt_since.is_some();
+        row.in_doubt_since.get_or_insert(now);
+        row.is_optional = false;
+
+        Started { row: row.clone(), was_in_doubt }
+    }
+
+    fn add(&mut self, name: String, id: Uuid) -> usize {
+        let index = self.rows.len();
+        self.by_name.insert(name.clone(), index);
+        self.rows.push(StepRow::new(index as u32, name, id));
+
+        self.reached.insert(index);
+        self.changed.insert(index);
+        index
+    }
+
+    /// Suppose that a label fails, and the handler refunds. The next run could get the label, and ship a refunded order.
+    fn check_may_continue(&mut self, name: &str) -> Result<(), Status> {
+        if self.has_ended {
+            return Err(
+                Failure::of_step(Severity::Transient, name, "starts after the end of its run").to_status()
+            );
+        }
+        let Some(failure) = &mut self.failure else { return Ok(()) };
+
+        // The request must not end without this step either.
+        if failure.severity == Severity::Recorded {
+            failure.severity = Severity::Transient;
+            failure.advice = Some(INSIDE_OK_ADVICE);
+        }
+        Err(failure.to_status())
+    }
+
+    fn check_room(&mut self, name: &str) -> Result<(), Status> {
+        let longest = self.new_patches.keys().map(String::as_str).chain([name]).max_by_key(|name| name.len());
+        let longest = longest.unwrap_or(name);
+
+        let problem = if longest.len() > NAME_BYTES_MAX {
+            format!(
+                "has a name of {} bytes, and the limit is {NAME_BYTES_MAX}; use a key instead of the data",
+                longest.len()
+            )
+        } else if self.rows.len() + self.new_patches.len() >= STEPS_MAX {
+            format!(
+                "exceeds the limit of {STEPS_MAX} steps per request; handle several items per step, or split the request"
+            )
+        } else {
+            return Ok(());
+        };
+
+        let name = if longest.len() > NAME_BYTES_MAX { longest } else { name };
+        let failure =
+            Failure::of_step(Severity::Held, &name[..name.floor_char_boundary(NAME_BYTES_MAX)], &problem);
+        Err(self.fail(failure))
+    }
+
+    /// Returns the stored answer for a patch, or else whether the run has reached all begun steps.
+    pub(super) fn patched(&mut self, name: &str) -> bool {
+        let name = format!("patched({name:?})");
+
+        match self.by_name.get(&name) {
+            Some(index) => self.rows[*index].value.as_ref().is_some_and(|value| value.json == "true"),
+            None => *self.new_patches.entry(name).or_insert(self.unreached.is_empty()),
+        }
+    }
+
+    /// Returns a row for a change that the next write stores.
+    pub(super) fn row_mut(&mut self, index: usize) -> &mut StepRow {
+        self.changed.insert(index);
+        &mut self.rows[index]
+    }
+
+    pub(super) fn end_with_value(&mut self, index: usize, value: StepValue) -> Result<(), Status> {
+        self.running.remove(&index);
+
+        let bytes = value.json.len();
+        if self.value_bytes + bytes > VALUES_BYTES_MAX {
+            let problem = format!(
+                "has a value of {bytes} bytes, and those of a request can have {} MiB together; store it elsewhere, and return its key",
+                VALUES_BYTES_MAX >> 20
+            );
+            return Err(self.fail(Failure::of_step(Severity::Held, &self.rows[index].name, &problem)));
+        }
+
+        self.value_bytes += bytes;
+        let row = self.row_mut(index);
+        (row.value, row.earlier_calls) = (Some(value), None);
+        Ok(())
+    }
+
+    pub(super) fn end_without_value(&mut self, index: usize, failure: Failure) -> Status {
+        self.running.remove(&index);
+        self.fail(failure)
+    }
+
+    /// Returns the failure of a step that the handler has dropped. After a recorded error, each run would drop it again.
+    pub(super) fn failure_of_drop(&self, name: &str) -> Failure {
+        match &self.failure {
+            Some(Failure { severity: Severity::Recorded, step: Some(failed), .. }) => {
+                let problem = format!(
+                    "was dropped after the error of step {failed:?}, as by `try_join!`; use `join!`, which awaits each step"
+                );
+                Failure::blocked(Obstacle::Handler, name, &problem)
+            }
+            _ => Failure::of_step(Severity::Transient, name, "was dropped, as by a timeout or `try_join!`"),
+        }
+    }
+
+    /// Keeps new steps from starting. Returns the status of the failure that the run reports.
+    pub(crate) fn fail(&mut self, failure: Failure) -> Status {
+        self.failure.take_if(|earlier| earlier.severity < failure.severity);
+        self.failure.get_or_insert(failure).to_status()
+    }
+
+    pub(crate) fn failure(&self) -> Option<&Failure> {
+        self.failure.as_ref()
+    }
+
+    /// Returns an error, and fails the run, unless each begun step has a value or has returned a recorded error in this run.
+    pub(crate) fn check_may_end(&mut self) -> Result<(), Status> {
+        if let Some(failure) = &mut self.failure
+            && failure.severity > Severity::Recorded
+        {
+            if failure.severity == Severity::Transient && failure.cause.is_some() {
+                failure.advice = Some(INSIDE_OK_ADVICE);
+            }
+            return Err(failure.to_status());
+        }
+
+        let failure = if let Some(index) = self.running.first() {
+            Failure::blocked(
+                Obstacle::Handler,
+                &self.rows[*index].name,
+                "still runs at the end of the handler; await each step",
+            )
+        } else if let Some(begun) = self.first_unreached() {
+            let problem = format!(
+                "was begun by an earlier run, and this one ends without reaching it; {PATCH_ADVICE}, or check the data and skip the step if \
+                 it has no value (`--skip`)"
+            );
+            Failure::blocked(Obstacle::UnreachedStep, begun, &problem)
+        } else {
+            return Ok(());
+        };
+        Err(self.fail(failure))
+    }
+
+    /// Keeps the tasks of a handler that has returned from starting steps. Returns whether one of them still runs a step.
+    pub(crate) fn end(&mut self) -> bool {
+        self.has_ended = true;
+        !self.running.is_empty()
+    }
+
+    fn first_unreached(&self) -> Option<&str> {
+        self.unreached.first().map(|index| self.rows[*index].name.as_str())
+    }
+
+    /// Returns the steps for the next write, including those of a last one without a confirmation.
+    pub(crate) fn take_changes(&mut self) -> Vec<StepRow> {
+        self.unconfirmed.append(&mut self.changed);
+        self.unconfirmed.iter().map(|index| self.rows[*index].clone()).collect()
+    }
+
+    /// Like [`take_changes`](Self::take_changes), with each reached step that has no value. Only the last write can end its doubt.
+    pub(crate) fn take_last_changes(&mut self) -> Vec<StepRow> {
+        self.changed.extend(self.reached.iter().filter(|index| self.rows[**index].value.is_none()));
+        self.take_changes()
+    }
+
+    pub(crate) fn confirm_changes(&mut self) {
+        self.unconfirmed.clear();
+    }
+}
+
+fn used_twice(name: &str) -> Failure {
+    Failure::blocked(Obstacle::Handler, name, "is used twice; give each step its own name")
+}

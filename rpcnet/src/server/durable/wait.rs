@@ -1,0 +1,103 @@
+//! Lets a call wait for the next run of its open request. Only a runner starts that run.
+//!
+//! A caller could otherwise defeat the backoff: an outbox with 10 000 open orders would run them all with each of its rounds.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
+
+use super::{
+    report::{self, Outlook},
+    state::Engine,
+};
+use crate::{
+    base::{Executed, Status, time::saturating_add},
+    call::{CallOptions, Context},
+    idempotency::{
+        FoundRequest, FoundState, Stop, now, statuses,
+        store::{ClaimResult, RecordId, StoredResponse},
+    },
+};
+
+/// The time before its deadline at which a call stops waiting. Its error must reach the client in time.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(250);
+
+/// The pauses between two looks at the request, which double.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The cause of the status with which a call learns that it must wait for the runs of its request.
+#[derive(Debug, thiserror::Error)]
+#[error("the request is open")]
+pub(super) struct StillOpen;
+
+impl StillOpen {
+    pub(super) fn status() -> Status {
+        report::incomplete(Outlook::Retried, "it has no result yet").caused_by(Self)
+    }
+
+    pub(super) fn is_cause_of(status: &Status) -> bool {
+        status.cause().is_some_and(|cause| cause.is::<Self>())
+    }
+}
+
+/// Returns the response of a request. Fails if a run ends without one, or if none can end before the deadline or the end of a drain.
+pub(super) async fn wait_for_result(
+    engine: &Engine,
+    record: RecordId,
+    request_id: Uuid,
+    context: &Context,
+) -> Result<StoredResponse, Status> {
+    let time_left = context.time_remaining().unwrap_or(CallOptions::TIMEOUT_DEFAULT);
+    let deadline = Instant::from(saturating_add(now(), time_left.saturating_sub(DEADLINE_MARGIN)));
+    let (mut first_failures, mut pause) = (None, PAUSE_MIN);
+
+    loop {
+        let found = find(engine, record, false).await?;
+        let (is_running, run_in, failures, stop) = match found.map(|found| (found.is_running, found.state)) {
+            Some((is_running, FoundState::Open { run_in, failures, stop })) => {
+                (is_running, run_in, failures, stop)
+            }
+            Some((_, FoundState::Responded(Some(response)))) => return Ok(response),
+            Some((_, FoundState::Responded(None))) => {
+                return statuses::without_running(ClaimResult::ResponseDiscarded, request_id, None);
+            }
+            // A crash of the database has lost the request before its first step.
+            _ => return Err(statuses::commit_unresolved(request_id)),
+        };
+
+        let has_failed_again = failures > *first_failures.get_or_insert(failures);
+        let wait = match run_in {
+            _ if is_running => Some(pause),
+            Some(run_in) if !has_failed_again => Some(run_in.max(pause)),
+            _ => None,
+        };
+
+        let drain_end = context.drain_notice().and_then(|notice| *notice.grace.borrow());
+        let give_up_at = drain_end.map_or(deadline, |grace| deadline.min(grace.returns_at));
+        match wait.map(|wait| Instant::from(saturating_add(now(), wait))) {
+            Some(next_look) if next_look < give_up_at => sleep_until(next_look).await,
+            _ => return Err(still_open(run_in.is_none(), &stop, context)),
+        }
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+pub(super) async fn find(
+    engine: &Engine,
+    record: RecordId,
+    with_arguments: bool,
+) -> Result<Option<FoundRequest>, Status> {
+    let found = engine.store().find(record, with_arguments).await;
+    found.map_err(|error| engine.records().handle_side_error(&error).with_executed(Executed::Unknown))
+}
+
+fn still_open(is_held: bool, stop: &Stop, context: &Context) -> Status {
+    let outlook = match stop.obstacle {
+        _ if is_held => Outlook::Held,
+        Some(_) => Outlook::Stuck,
+        None => Outlook::Retried,
+    };
+    report::incomplete(outlook, &report::describe_stop(stop, context.head().step_of.is_some()))
+}
