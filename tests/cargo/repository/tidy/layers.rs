@@ -52,8 +52,7 @@ fn the_files_of_idempotency_form_no_cycle_and_use_only_lower_floors() {
     let graph = Crate::read("rpcnet/src/lib.rs", &read).file_graph("idempotency");
     assert_no_violations("files that use each other", cycles_of(&graph));
 
-    let floors =
-        ["values", "interface", "backends", "request", "handover", "steps", "cache.rs", "store", "mod.rs"];
+    let floors = ["values", "interface", "backends", "request", "handover", "cache.rs", "store", "mod.rs"];
     assert_no_violations("uses of a higher floor", upward_uses(&graph, "rpcnet/src/idempotency/", &floors));
 }
 
