@@ -1,7 +1,5 @@
 //! The services of the shop: checkout calls payment, mails a receipt, and calls shipping.
 
-#![expect(deprecated, reason = "tests `step` and `record_step`")]
-
 use std::time::Duration;
 
 use rpcnet::{Result, prelude::*};
@@ -30,9 +28,9 @@ impl Checkout for CheckoutService {
     async fn place(&self, ctx: Context, order: Uuid) -> Result<(Uuid, Uuid)> {
         self.ledger.append(order, Event::Started { version: self.version.clone() })?;
 
-        let charge = ctx.step("charge", |id| self.payment.charge(id, order)).await?;
-        ctx.record_step("mail", |_| async { self.ledger.append(order, Event::Mailed) }).await?;
-        let parcel = ctx.step("ship", |id| self.shipping.ship(id, order)).await?;
+        let charge = ctx.run_step("charge", |id| self.payment.charge(id, order)).await?;
+        ctx.run_step("mail", |_| async { self.ledger.append(order, Event::Mailed) }).await?;
+        let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, order)).await?;
         Ok((charge, parcel))
     }
 }
