@@ -135,7 +135,7 @@ impl Exposition {
         };
         gauge(
             "rpc_open_requests",
-            "durable requests that have started a step, and have no result",
+            "durable requests that are stored, and have no result",
             |summary| summary.open,
         );
         gauge("rpc_open_requests_needing_operator", "open requests that are held or refused", |summary| {
@@ -143,7 +143,7 @@ impl Exposition {
         });
         gauge(
             "rpc_open_requests_oldest_age_seconds",
-            "the time since the first step of the oldest open request",
+            "the age of the oldest open request",
             |summary| summary.oldest_age.as_secs(),
         );
     }

@@ -144,7 +144,7 @@ impl TestStore {
         self.database.lock().table.lose_records();
     }
 
-    /// Returns the number of records, including those of running requests and of steps.
+    /// Returns the number of records, including those of running requests.
     pub fn record_count(&self) -> usize {
         self.database.lock().table.count()
     }

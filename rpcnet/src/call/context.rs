@@ -447,7 +447,7 @@ impl Context {
     /// Marks the error of a nested call as [not executed](Self::not_executed) if that call did not run, and returns it.
     ///
     /// This includes an error that the called method has marked as not executed, unless another nested write has returned an error
-    /// of its own. For several writes, use [`run_step`](Self::run_step).
+    /// of its own. For several writes, use a durable method with [steps](Self::run_step).
     ///
     /// With a plain `?`, a keyed method without `on_unknown = "rerun"` would record an error such as "no worker" as its result, and
     /// each retry would get it. Use this method for a nested call before which the handler has changed nothing:
