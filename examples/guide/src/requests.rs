@@ -15,7 +15,7 @@ struct Till;
 
 impl Checkout for Till {
     async fn place(&self, ctx: Context, _request_id: Uuid) -> rpcnet::Result<()> {
-        ctx.run_step("charge", |_| async { rpcnet::Result::<_>::Ok(17) }).await?;
+        ctx.run_infallible_step("charge", async |_| 17).await?;
         Ok(ctx.run_step("ship", |_| pending::<rpcnet::Result<()>>()).await?)
     }
 }

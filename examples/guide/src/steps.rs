@@ -83,5 +83,11 @@ async fn an_order_is_stored_once_after_its_query_has_failed() -> rpcnet::Result<
     postgres.sql("CREATE TABLE orders (parcel text); UPDATE rpcnet.requests SET run_at = now()");
     assert_eq!(checkout.place(id, 500).await.ok().as_deref(), Some("parcel 9"));
     assert_eq!(postgres.sql("SELECT parcel FROM orders"), "parcel 9");
+
+    // The statements of the reference end with the steps of a finished request.
+    let reference = include_str!("../../../book/src/reference/durable.md");
+    let statements = reference.split("```sql").nth(1).unwrap().split("```").next().unwrap();
+    let output = postgres.sql(&statements.replace('…', &id.to_string()));
+    assert!(output.contains("ship") && output.ends_with("\"parcel 9\""), "{output}");
     Ok(())
 }

@@ -68,8 +68,8 @@ impl Bank for Ledger {
 
 #[rpc_trait]
 trait Checkout {
-    #[rpc(keyed, on_unknown = "rerun")]
-    async fn place(&self, ctx: Context, cents: u64) -> Result<u64, String>;
+    #[rpc(durable)]
+    async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<u64, String>;
 }
 
 struct Till {
@@ -77,7 +77,7 @@ struct Till {
 }
 
 impl Checkout for Till {
-    async fn place(&self, ctx: Context, cents: u64) -> Result<u64, String> {
+    async fn place(&self, ctx: Context, _request_id: Uuid, cents: u64) -> Result<u64, String> {
         let options = CallOptions::new().priority(rpcnet::Priority::High);
 
         // ANCHOR: options
@@ -97,7 +97,11 @@ async fn a_step_with_options_returns_its_error_as_a_string() -> rpcnet::Result<(
     let bank = AnyChannel::new(rpcnet::InProcessChannel::new(BankServer::new(Ledger))?);
     let checkout = CheckoutClient::in_process(Till { bank: BankClient::new(bank) });
 
-    assert_eq!(checkout.place(5).await.ok(), Some(5));
-    assert!(matches!(checkout.place(500).await, Err(CallError::App(error)) if error == "declined"));
+    assert_eq!(checkout.place(Uuid::new_v4(), 5).await.ok(), Some(5));
+
+    // Without `final_error`, the request stays open.
+    let error = checkout.place(Uuid::new_v4(), 500).await.unwrap_err();
+    assert_eq!(error.reason(), Some(rpcnet::Reason::StepIncomplete));
+    assert!(error.to_string().contains("declined"), "{error}");
     Ok(())
 }
