@@ -140,12 +140,6 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} cannot use its {{ $labels.store }} store, and rejects keyed calls
 
-      - alert: RpcNetUnfinishedRequests
-        expr: increase(rpc_unfinished_runs_total{job=~"rpcnet.*"}[10m]) > 0
-        labels: { severity: warning }
-        annotations:
-          summary: Node {{ $labels.instance }} has left requests unfinished after a step; its log has their ids and callers, which must retry them
-
       - alert: RpcNetOpenRequestsOld
         # Each worker counts the whole store, so a sum would be too high.
         expr: max by (job, rpc_method) (rpc_open_requests_oldest_age_seconds{job=~"rpcnet.*"}) > 900

@@ -34,7 +34,6 @@ ALERT_CASES = {
     "RpcNetSaturated": ("rpc_server_saturated_seconds_total", "", "0+25x20", "0+35x20"),
     "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
     "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
-    "RpcNetUnfinishedRequests": ("rpc_unfinished_runs_total", "", "0 3x19", "0x18 1 1"),
     "RpcNetOpenRequestsOld": ("rpc_open_requests_oldest_age_seconds", "", "0+40x20", "0+60x20"),
     "RpcNetRequestsNeedOperator": ("rpc_open_requests_needing_operator", "", "0x18 1 1", "1x20"),
     "RpcNetStoreAlmostFull": ("rpc_store_fill_ratio", 'store="redis",limit="bytes_max"', "0.92x20", "1x20"),
