@@ -1,203 +1,49 @@
-//! The open requests of durable methods. The test plays their handlers, and moves their times with SQL.
+//! The requests of durable methods, and their steps.
 
+mod commits;
+mod costs;
+mod expiry;
 mod operator;
+mod schema;
 mod shared_writes;
+mod worker;
 
-use std::{fmt::Display, sync::Arc};
+use std::{collections::BTreeSet, time::Instant};
 
 use rpcnet::{
-    Identity, Reason,
-    layer::AuthorizeLayer,
+    Reason,
     prelude::*,
-    requests::RequestsClient,
-    workspace::{Demand, DurableHost, DurableStore, Lane},
+    store::StoreError,
+    workspace::{CallState, RequestQuery, StepCallMark, StepRow, StepValue, StepWrite, WriteKind, Written},
 };
-use rpcnet_postgres::{
-    PostgresStore,
-    sqlx::{self, AssertSqlSafe, PgPool},
-    test_server::TestPostgres,
-};
-use tokio::{
-    sync::{mpsc, oneshot},
-    task::JoinHandle,
-};
+use rpcnet_postgres::{PostgresStore, test_server::TestPostgres};
 
+use self::worker::*;
 use crate::bank::*;
 
-const SCHEMA_1: &str = include_str!("../../fixtures/requests-1/schema.sql");
-const ROWS_1: &str = include_str!("../../fixtures/requests-1/rows.sql");
+/// Charges an order on a worker that then counts as crashed. Its handler still runs.
+async fn crash_after_charge(postgres: &TestPostgres) -> Run {
+    let (run, call) = Worker::without_runner(&postgres.url()).await.place(ID).await;
+    run.charge(5).await;
+    wait_for_values(postgres, 1).await;
+    call.abort();
 
-const ID: Uuid = Uuid::from_u128(7);
-
-/// A name and a text that neither SQL nor the type `text` takes as they are.
-const CALLER: &str = "shop\0'); --";
-const NOTE: &str = "it's \0 \\ \"é\" rpcnet.requests";
-
-#[rpc_trait]
-trait Orders {
-    #[rpc(durable)]
-    async fn place(&self, ctx: Context, request_id: Uuid, note: String) -> Result<i64, PayError>;
-}
-
-impl<E: Display> From<StepError<E>> for PayError {
-    fn from(error: StepError<E>) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
-/// One run of the handler.
-struct Run {
-    ctx: Context,
-    note: String,
-    result: oneshot::Sender<Payment>,
-}
-
-impl Run {
-    /// Runs the step `charge`, and returns its stored value.
-    async fn charge(&self, value: i64) -> i64 {
-        self.ctx.run_step("charge", |_| async { Ok::<_, PayError>(value) }).await.unwrap()
-    }
-
-    async fn fail_to_ship(self) {
-        let ship = self.ctx.run_step("ship", |_| async { Err(PayError::Failed("down\0".into())) }).await;
-        self.end(ship.map_err(PayError::from));
-    }
-
-    fn end(self, result: Payment) {
-        self.result.send(result).unwrap();
-    }
-}
-
-struct PlayedOrders(mpsc::UnboundedSender<Run>);
-
-impl Orders for PlayedOrders {
-    async fn place(&self, ctx: Context, _: Uuid, note: String) -> Payment {
-        let (sender, result) = oneshot::channel();
-        self.0.send(Run { ctx, note, result: sender }).unwrap();
-        result.await.unwrap_or(Err(PayError::Failed("the test has ended".to_owned())))
-    }
-}
-
-#[derive(Debug)]
-struct Host {
-    cluster: &'static str,
-    may_continue: bool,
-}
-
-impl DurableHost for Host {
-    fn cluster_name(&self) -> &str {
-        self.cluster
-    }
-
-    fn may_continue(&self) -> bool {
-        self.may_continue
-    }
-}
-
-struct Worker {
-    client: OrdersClient,
-    requests: RequestsClient<Channel>,
-    store: PostgresStore,
-    runs: mpsc::UnboundedReceiver<Run>,
-}
-
-impl Worker {
-    async fn start(url: &str) -> Self {
-        Self::start_as(url, Host { cluster: "prod", may_continue: true }).await
-    }
-
-    /// Starts a worker that runs only the first call of a request.
-    async fn without_runner(url: &str) -> Self {
-        Self::start_as(url, Host { cluster: "prod", may_continue: false }).await
-    }
-
-    async fn start_as(url: &str, host: Host) -> Self {
-        let store = PostgresStore::connect(url, patient_settings()).await.unwrap();
-        let (sender, runs) = mpsc::unbounded_channel();
-        let identify = AuthorizeLayer::new(|request| {
-            request.set_identity(Identity::new(CALLER));
-            Ok(())
-        });
-
-        let server = Server::builder().service(OrdersServer::new(PlayedOrders(sender))).layer(identify);
-        let server = server.store(store.clone()).bind("127.0.0.1:0").await.unwrap();
-        server.worker_settings().durable_host = Some(Arc::new(host));
-
-        let channel = operator::serve(server);
-        Self {
-            client: OrdersClient::new(channel.clone()),
-            requests: RequestsClient::new(channel, "*"),
-            store,
-            runs,
-        }
-    }
-
-    async fn place(&mut self, id: Uuid) -> (Run, JoinHandle<CallResult>) {
-        let client = self.client.clone();
-        let call = tokio::spawn(async move { client.place(id, NOTE.into()).await });
-        (self.next_run().await, call)
-    }
-
-    async fn next_run(&mut self) -> Run {
-        tokio::time::timeout(PATIENCE, self.runs.recv()).await.unwrap().unwrap()
-    }
-
-    /// Places an order that is charged with the value 5, and stays open.
-    async fn open_order(&mut self) {
-        let (run, call) = self.place(ID).await;
-        run.charge(5).await;
-        run.fail_to_ship().await;
-        assert_eq!(reason(call.await.unwrap()), Reason::StepIncomplete);
-    }
-
-    /// Checks that the runner continues that order, and finishes it.
-    async fn finish_order(&mut self) {
-        let run = self.next_run().await;
-        assert_eq!((run.ctx.identity().map(Identity::as_str), &*run.note), (Some(CALLER), NOTE));
-        assert_eq!(run.charge(6).await, 5);
-
-        run.end(Ok(5));
-        assert_eq!(self.client.place(ID, NOTE.into()).await.unwrap(), 5);
-    }
-}
-
-/// Runs a statement at the isolation level at which a concurrent change by a worker cannot fail it.
-fn update(postgres: &TestPostgres, statement: &str) {
-    postgres.sql(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {statement}; COMMIT"));
-}
-
-fn make_due(postgres: &TestPostgres) {
-    update(postgres, "UPDATE rpcnet.requests SET run_at = now()");
-}
-
-/// Moves all records into the past, and waits for their expiry.
-async fn let_days_pass(postgres: &TestPostgres, days: f64) {
-    let time = format!("interval '{days} days'");
-    update(
-        postgres,
-        &format!("UPDATE rpcnet.records SET ends_at = ends_at - {time}, check_at = check_at - {time}"),
-    );
-
-    wait_until(postgres, "count(*) = 0 FROM rpcnet.records WHERE check_at <= now() OR check_at = 'infinity'")
-        .await;
+    expire_leases(postgres);
+    make_due(postgres);
+    run
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn another_worker_continues_a_request_whose_claim_has_expired() {
     let postgres = start_postgres();
-    let mut first = Worker::without_runner(&postgres.url()).await;
-    let (run, call) = first.place(ID).await;
-    run.charge(5).await;
-    call.abort();
+    let paused = crash_after_charge(&postgres).await;
 
-    expire_leases(&postgres);
-    make_due(&postgres);
-    let mut second = Worker::start(&postgres.url()).await;
-    second.finish_order().await;
+    Worker::start(&postgres.url()).await.finish_order(ID).await;
 
-    let late = run.ctx.run_step("ship", |_| async { Ok::<_, PayError>(()) }).await;
-    assert!(matches!(late, Err(StepError::Incomplete(_))));
+    let late = paused.ctx.run_infallible_step("mail", |_| async { panic!("the step has run") }).await;
+    assert!(matches!(late, Err::<(), _>(StepError::Incomplete(_))));
+    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.steps"), "2");
 }
 
 #[tokio::test]
@@ -219,154 +65,35 @@ async fn a_running_request_is_left_to_its_worker() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn an_open_request_is_listed_and_does_not_expire_and_its_result_lasts_a_day() {
+async fn an_error_before_the_first_step_leaves_the_request_open_unless_it_is_final() {
     let postgres = start_postgres();
-    Worker::without_runner(&postgres.url()).await.open_order().await;
-
-    let listed =
-        "SELECT cluster, method, request_id, caller, failures, step, error FROM rpcnet.open_requests";
-    assert_eq!(postgres.sql(listed), format!("prod|Orders/place|{ID}|shop '); --|1|ship|down"));
-
-    let_days_pass(&postgres, 400.0).await;
-    let mut second = Worker::start(&postgres.url()).await;
-    second.finish_order().await;
-
-    wait_until(&postgres, "count(*) = 0 FROM rpcnet.requests").await;
-    let_days_pass(&postgres, 0.9).await;
-    assert_eq!(second.client.place(ID, NOTE.into()).await.unwrap(), 5);
-
-    let_days_pass(&postgres, 0.2).await;
-    wait_until(&postgres, "count(*) = 0 FROM rpcnet.records").await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn the_records_of_requests_without_a_step_expire_too() {
-    let postgres = start_postgres();
-    let mut worker = Worker::start(&postgres.url()).await;
-
-    let (ended, call) = worker.place(ID).await;
-    ended.end(Err(PayError::Declined));
-    call.await.unwrap().unwrap_err();
-    let (paused, _call) = worker.place(Uuid::from_u128(8)).await;
-
-    let_days_pass(&postgres, 2.0).await;
-    wait_until(&postgres, "count(*) = 0 FROM rpcnet.records").await;
-
-    paused.ctx.run_step("charge", |_| async { Ok::<_, PayError>(5) }).await.unwrap_err();
-    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.requests"), "0");
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_sweep_finds_an_ended_request_behind_many_open_ones() {
-    let postgres = start_postgres();
-    let mut first = Worker::without_runner(&postgres.url()).await;
-    postgres.sql(
-        "WITH pinned AS (INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, 1, now(), \
-             clock_timestamp() + '999 years', '1h', false, 'unknown' FROM generate_series(1, 1200) RETURNING id) \
-         INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id) \
-             SELECT id, 'prod', 'Removed/method', id, '{}', now(), now(), 1 FROM pinned",
-    );
-
-    let (run, call) = first.place(ID).await;
-    run.charge(5).await;
-    run.end(Ok(5));
-    call.await.unwrap().unwrap();
-
-    let _second = Worker::start(&postgres.url()).await;
-    wait_until(&postgres, "count(*) = 1200 FROM rpcnet.requests").await;
-    assert_eq!(
-        postgres.sql("SELECT count(*) FROM rpcnet.open_requests WHERE method = 'Removed/method'"),
-        "1200"
-    );
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn one_sweep_copies_at_most_4_mib_of_arguments_and_the_rest_is_not_due() {
-    let postgres = start_postgres();
-    let _worker = Worker::without_runner(&postgres.url()).await;
-    postgres.sql(
-        "WITH pinned AS (INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, 1, now(), \
-             clock_timestamp() + '999 years', '1h', false, 'responded', '' FROM generate_series(1, 14) RETURNING id) \
-         INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id) \
-             SELECT id, 'prod', 'Files/import', id, repeat('f', 1 << 20), now(), now(), 1 FROM pinned",
-    );
-
-    postgres.sql("SELECT FROM rpcnet.take_requests('prod', 1, 0, 16, 500, '1h', '1 day')");
-    assert_eq!(postgres.sql("SELECT count(*), bool_and(run_at > now()) FROM rpcnet.requests"), "10|t");
-
-    for expected in ["4", "4", "2", "0"] {
-        assert_eq!(postgres.sql("SELECT unpinned FROM rpcnet.sweep_pins(0, 500, '1 day')"), expected);
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_transaction_from_before_the_first_step_commits_and_no_run_follows_it() {
-    let postgres = start_postgres();
-    let pool = PgPool::connect(&postgres.url()).await.unwrap();
-    let mut worker = Worker::start(&postgres.url()).await;
-
-    for (row, level) in (1..).zip(ISOLATION_LEVELS) {
-        let (run, _call) = worker.place(Uuid::from_u128(row as u128)).await;
-        let mut transaction =
-            pool.begin_with(AssertSqlSafe(format!("BEGIN ISOLATION LEVEL {level}"))).await.unwrap();
-        sqlx::query("INSERT INTO ledger VALUES ($1)").bind(row).execute(&mut *transaction).await.unwrap();
-
-        // The runner looks at the request, and the sweep at its record.
-        run.charge(row).await;
-        make_due(&postgres);
-        wait_until(&postgres, "run_at > now() FROM rpcnet.requests").await;
-        assert_eq!(worker.store.complete(&run.ctx, transaction, Payment::Ok(row)).await, Ok(row));
-
-        // The handler does not return, as after a crash.
-        wait_until(&postgres, "count(*) = 0 FROM rpcnet.requests").await;
-    }
-
-    assert_eq!(ledger(&postgres), "1 2 3");
-    assert!(worker.runs.is_empty());
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_committed_error_ends_a_request_after_the_error_of_its_step() {
-    let postgres = start_postgres();
-    let pool = PgPool::connect(&postgres.url()).await.unwrap();
     let mut worker = Worker::start(&postgres.url()).await;
 
     let (run, call) = worker.place(ID).await;
-    run.ctx.run_step("charge", |_| async { Payment::Err(PayError::Declined) }).await.unwrap_err();
+    run.end(Err(PayError::Declined));
+    assert_eq!(reason(call.await.unwrap()), Reason::StepIncomplete);
 
-    let success = worker.store.complete(&run.ctx, pool.begin().await.unwrap(), Payment::Ok(1)).await;
-    assert!(matches!(success, Err(PayError::Failed(_))));
-    let declined =
-        worker.store.complete(&run.ctx, pool.begin().await.unwrap(), Err(PayError::Declined)).await;
-    run.end(declined);
-
-    assert!(matches!(call.await.unwrap(), Err(CallError::App(PayError::Declined))));
-    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.open_requests"), "0");
+    let rerun = worker.next_run().await;
+    let declined = rerun.ctx.final_error(PayError::Declined);
+    rerun.end(Err(declined));
+    assert!(matches!(worker.client.place(ID, NOTE.into()).await, Err(CallError::App(PayError::Declined))));
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_request_continues_after_a_failover_without_doubting_its_journal() {
+async fn a_request_continues_after_a_failover() {
     let mut postgres = start_postgres();
-    Worker::without_runner(&postgres.url()).await.open_order().await;
+    Worker::without_runner(&postgres.url()).await.open_order(ID).await;
 
     postgres.fail_over();
-    Worker::start(&postgres.url()).await.finish_order().await;
-
-    let gaps = r#"SELECT count(*) FROM rpcnet.records WHERE state = 'journal' AND position('"has_loss":true' IN response) > 0"#;
-    assert_eq!(postgres.sql(gaps), "0");
+    Worker::start(&postgres.url()).await.finish_order(ID).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_held_request_waits_until_an_operator_sets_its_time() {
     let postgres = start_postgres();
-    Worker::without_runner(&postgres.url()).await.open_order().await;
+    Worker::without_runner(&postgres.url()).await.open_order(ID).await;
     postgres.sql("UPDATE rpcnet.requests SET run_at = NULL");
 
     let mut second = Worker::start(&postgres.url()).await;
@@ -374,26 +101,24 @@ async fn a_held_request_waits_until_an_operator_sets_its_time() {
     assert!(error.to_string().contains("waits for an operator"), "{error}");
 
     make_due(&postgres);
-    second.finish_order().await;
+    second.finish_order(ID).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn the_tenth_crash_in_a_row_and_a_deleted_record_hold_a_request() {
     for (change, error) in [
-        ("UPDATE rpcnet.requests SET crashes = 9", "its worker has stopped during 10 runs in a row"),
+        (
+            "UPDATE rpcnet.requests SET crashes = 9, value_count = 1",
+            "its worker has stopped during 10 runs in a row",
+        ),
         ("DELETE FROM rpcnet.records", "its record was deleted"),
     ] {
         let postgres = start_postgres();
-        let mut first = Worker::without_runner(&postgres.url()).await;
-        let (run, _call) = first.place(ID).await;
-        run.charge(5).await;
+        let _paused = crash_after_charge(&postgres).await;
+        update(&postgres, change);
 
-        postgres.sql(change);
-        expire_leases(&postgres);
-        make_due(&postgres);
         let second = Worker::start(&postgres.url()).await;
-
         wait_until(&postgres, &format!("run_at IS NULL AND error = '{error}' FROM rpcnet.open_requests"))
             .await;
         assert!(second.runs.is_empty());
@@ -402,10 +127,39 @@ async fn the_tenth_crash_in_a_row_and_a_deleted_record_hold_a_request() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_new_value_resets_the_count_of_crashes() {
+    let postgres = start_postgres();
+    let _paused = crash_after_charge(&postgres).await;
+    update(&postgres, "UPDATE rpcnet.requests SET crashes = 9");
+
+    Worker::start(&postgres.url()).await.finish_order(ID).await;
+    assert_eq!(postgres.sql("SELECT crashes FROM rpcnet.requests"), "1");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_retry_of_a_deleted_request_keeps_its_steps_unless_its_record_is_deleted_too() {
+    for (deletion, charge) in
+        [("DELETE FROM rpcnet.requests", 5), ("DELETE FROM rpcnet.requests; DELETE FROM rpcnet.records", 6)]
+    {
+        let postgres = start_postgres();
+        Worker::without_runner(&postgres.url()).await.open_order(ID).await;
+        update(&postgres, deletion);
+
+        let (run, call) = Worker::start(&postgres.url()).await.place(ID).await;
+        assert_eq!(run.charge(6).await, charge, "{deletion}");
+        run.step("ship", 0).await.unwrap();
+        run.end(Ok(charge));
+        assert_eq!(call.await.unwrap().unwrap(), charge);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_worker_continues_only_the_requests_of_its_cluster_in_its_namespace() {
     let postgres = start_postgres();
     let url = format!("{}&namespace=shop", postgres.url());
-    Worker::without_runner(&url).await.open_order().await;
+    Worker::without_runner(&url).await.open_order(ID).await;
 
     // This order fails later than that of production, so its second run shows that the runner has passed the other one.
     let mut staging = Worker::start_as(&url, Host { cluster: "staging", may_continue: true }).await;
@@ -415,66 +169,145 @@ async fn a_worker_continues_only_the_requests_of_its_cluster_in_its_namespace() 
 
     let run = staging.next_run().await;
     assert_eq!(run.ctx.request_id(), Some(Uuid::from_u128(8)));
-    Worker::start(&url).await.finish_order().await;
+    Worker::start(&url).await.finish_order(ID).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn only_a_server_with_a_durable_method_needs_the_table() {
+async fn a_marked_retry_that_is_older_than_the_records_is_refused_unless_it_has_one() {
     let postgres = start_postgres();
-    let grant = "GRANT USAGE ON SCHEMA rpcnet TO bank; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA rpcnet TO bank";
-    postgres.sql(&format!("CREATE ROLE bank LOGIN; {} {grant}", PostgresStore::schema()));
-    let url = format!("{}&user=bank", postgres.url());
+    let mut worker = Worker::start(&postgres.url()).await;
+    let first_sent_at = Instant::now();
+    worker.open_order(ID).await;
+    worker.finish_order(ID).await;
 
-    let mut bank = TestServer::start(&url).await;
-    assert_eq!(bank.start_cheque(1).await.finish(Ok(1)).await.unwrap(), 1);
+    worker.store.mark_restored().await.unwrap();
+    let other = Worker::start(&postgres.url()).await;
+    let retrying = other.client.with(CallOptions::new().first_sent_at(first_sent_at));
 
-    let orders = OrdersServer::new(PlayedOrders(mpsc::unbounded_channel().0));
-    let error =
-        Server::builder().service(orders).store(bank.store.clone()).bind("127.0.0.1:0").await.unwrap_err();
-    assert!(error.to_string().contains("`PostgresStore::durable_schema`"), "{error}");
-
-    postgres.sql(&format!("{} {grant}", PostgresStore::durable_schema(None).unwrap()));
-    let mut worker = Worker::start(&url).await;
-    worker.open_order().await;
-    worker.finish_order().await;
+    assert_eq!(retrying.place(ID, NOTE.into()).await.unwrap(), 5);
+    assert_eq!(reason(retrying.pack(Uuid::from_u128(8), 1, false).await), Reason::DedupWindowExceeded);
+    assert_eq!((other.work_count(), &*postgres.sql(&format!("SELECT {ROW_COUNTS}"))), (0, "1 1 2"));
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn one_query_finds_a_due_request_behind_many_ended_ones() {
+async fn another_worker_returns_a_result_of_2_mb() {
     let postgres = start_postgres();
-    let mut worker = Worker::without_runner(&postgres.url()).await;
-    worker.open_order().await;
-    make_due(&postgres);
 
-    // Their pins come after those of many open requests, so the sweep does not reach them.
-    for (years, state, method_id) in [
-        (998, "unknown", "1"),
-        (999, "responded", "(SELECT max(method_id) FROM rpcnet.requests WHERE method = 'Orders/place')"),
-    ] {
-        update(
-            &postgres,
-            &format!(
-                "WITH pinned AS (INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, 1, now(), \
-                 clock_timestamp() + '{years} years', '1h', false, '{state}' FROM generate_series(1, 1600) RETURNING id) \
-             INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id, lane) \
-                 SELECT id, 'prod', '', id, '{{}}', now(), now() - interval '1h', {method_id}, 1 FROM pinned"
-            ),
-        );
+    for runs in [1, 0] {
+        let worker = Worker::start(&postgres.url()).await;
+        let invoice = worker.client.print_invoice(ID, 2_000_000).await.unwrap();
+        assert_eq!((invoice.len(), worker.work_count()), (2_000_000, runs));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_rerun_gets_large_arguments_and_values_and_all_characters_of_names_and_values() {
+    let postgres = start_postgres();
+    let mut worker = Worker::start(&postgres.url()).await;
+    let large = NOTE.repeat(20_000);
+    let steps = [("a\0b", NOTE), ("a b", "名前 🚚"), ("名前 \\x00 '", &large)];
+
+    let (client, note) = (worker.client.clone(), large.clone());
+    let call = tokio::spawn(async move { client.place(ID, note).await });
+    let run = worker.next_run().await;
+    for (name, value) in steps {
+        run.ctx.run_infallible_step(name, |_| async { value.to_owned() }).await.unwrap();
+    }
+    run.end(Err(PayError::Declined));
+    assert_eq!(reason(call.await.unwrap()), Reason::StepIncomplete);
+
+    let rerun = worker.next_run().await;
+    assert!(rerun.note == large);
+    for (name, value) in steps {
+        let stored = rerun.ctx.run_infallible_step(name, |_| async { String::new() }).await.unwrap();
+        assert!(stored == value, "{name:?}");
     }
 
-    let method_id: i64 =
-        postgres.sql("SELECT method_id FROM rpcnet.requests WHERE method = 'Orders/place'").parse().unwrap();
-    let demand = Demand { method_id: method_id.cast_unsigned(), lane: Lane::Recent, room: 1 };
-    let taken = worker.store.take_due("prod", &[demand]).await.unwrap();
-
-    assert_eq!(Vec::from_iter(taken.iter().map(|open| open.request.request_id)), [ID]);
+    let shown = worker.requests.show(ID).await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(shown.steps.iter().map(|step| &*step.name)), steps.map(|(name, _)| name));
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_retry_with_a_further_field_gets_the_result_before_and_after_the_sweep() {
+async fn a_late_or_repeated_write_removes_no_value_and_no_doubt_and_fails_after_a_cancel() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    worker.open_order(ID).await;
+
+    let store = worker.durable_store();
+    let query = RequestQuery { cluster: "prod".into(), limit: 1, ..RequestQuery::default() };
+    let record = store.list(&query).await.unwrap()[0].position.record;
+    let fence = store.take(record).await.unwrap().unwrap().fence;
+    let write = async |step: &StepRow| {
+        store.write(&StepWrite { record, fence, steps: vec![step.clone()], kind: WriteKind::Progress }).await
+    };
+
+    let blank = StepRow::new(2, "mail".into(), ID);
+    let call = Some(StepCallMark { method: 1, state: CallState::Sent });
+    let sent = StepRow { in_doubt_since: Some(Instant::now()), call, ..blank.clone() };
+    let done = StepRow { value: Some(StepValue { json: "1".into(), is_error: false }), ..sent.clone() };
+
+    let stored = "SELECT in_doubt_since, called_method, call_state, value FROM rpcnet.steps WHERE number = 2";
+    for (latest, earlier) in [(&sent, &blank), (&done, &sent)] {
+        assert_eq!(write(latest).await.unwrap(), Written::Stored);
+        let row = postgres.sql(stored);
+
+        for late in [latest, earlier, &blank] {
+            assert_eq!(write(late).await.unwrap(), Written::Stored);
+            assert_eq!(postgres.sql(stored), row);
+        }
+    }
+    assert!(postgres.sql(stored).ends_with(r"|1|sent|\x31"));
+
+    worker.requests.cancel(ID).await.unwrap();
+    assert!(matches!(write(&StepRow::new(3, "thank".into(), ID)).await, Err(StoreError::Fenced)));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL, and takes long"]
+async fn long_test_10_000_requests_that_fail_for_ever_delay_no_other_one_and_all_keep_running() {
+    const FAILING: u32 = 10_000;
+
+    let postgres = start_postgres();
+    let mut first = Worker::without_runner(&postgres.url()).await;
+    let failing = Uuid::from_u128(8);
+    first.open_order(failing).await;
+    update(
+        &postgres,
+        "UPDATE rpcnet.requests SET opened_at = now() - interval '1h', run_at = now() - interval '1 min', failures = 60, lane = 2",
+    );
+    copy_request(&postgres, failing, FAILING - 1);
+
+    first.open_order(ID).await;
+    update(&postgres, &format!("UPDATE rpcnet.requests SET run_at = now() WHERE request_id = '{ID}'"));
+
+    let mut worker = Worker::start(&postgres.url()).await;
+    let (mut failed, mut failed_before_order) = (BTreeSet::new(), None);
+    while failed.len() < FAILING as usize {
+        let run = worker.next_run().await;
+        if run.ctx.request_id() == Some(ID) {
+            failed_before_order = Some(failed.len());
+            worker.finish_run(run, ID).await;
+            continue;
+        }
+
+        failed.insert(run.ctx.request_id());
+        assert_eq!(run.charge(6).await, 5);
+        run.end(Err(PayError::Declined));
+    }
+
+    // The first query of the runner takes the order, and at most 16 others.
+    assert!(failed_before_order.is_some_and(|count| count <= 16), "{failed_before_order:?}");
+    let waiting = "FROM rpcnet.open_requests WHERE failures > 60 AND run_at IS NOT NULL";
+    wait_until(&postgres, &format!("count(*) = {FAILING} {waiting}")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_retry_with_a_further_field_gets_the_result_if_that_field_has_its_default() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Cart {
         cents: i64,
@@ -514,27 +347,6 @@ async fn a_retry_with_a_further_field_gets_the_result_before_and_after_the_sweep
 
     let new = Server::builder().service(NewCartsServer::new(())).store(store).in_process().unwrap();
     let carts = NewCartsClient::new(new).with(options());
-    for _ in 0..2 {
-        assert_eq!(carts.buy(ID, NewCart { cents: 5, is_gift: false }).await.unwrap(), 5);
-        assert_eq!(reason(carts.buy(ID, NewCart { cents: 5, is_gift: true }).await), Reason::RequestIdReused);
-        wait_until(&postgres, "count(*) = 0 FROM rpcnet.requests").await;
-    }
-}
-
-#[test]
-fn the_schema_starts_with_the_statements_of_version_1() {
-    let steps = SCHEMA_1.strip_suffix("END $rpcnet$;\n").unwrap();
-    assert!(PostgresStore::durable_schema(None).unwrap().starts_with(steps));
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn an_open_request_of_version_1_continues() {
-    let postgres = start_postgres();
-    postgres.sql(&PostgresStore::schema());
-    postgres.sql(SCHEMA_1);
-    postgres.sql(ROWS_1);
-    make_due(&postgres);
-
-    Worker::start(&postgres.url()).await.finish_order().await;
+    assert_eq!(carts.buy(ID, NewCart { cents: 5, is_gift: false }).await.unwrap(), 5);
+    assert_eq!(reason(carts.buy(ID, NewCart { cents: 5, is_gift: true }).await), Reason::RequestIdReused);
 }

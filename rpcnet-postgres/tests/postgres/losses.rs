@@ -1,10 +1,8 @@
-//! Steps and retries after events that can lose records.
+//! Retries after events that can lose records.
 
-#![expect(deprecated, reason = "tests `step` and `record_step`")]
+use std::time::Instant;
 
-use std::time::{Duration, Instant};
-
-use rpcnet::{CallOptions, Code, Reason, prelude::*, store::RecordStore};
+use rpcnet::{CallOptions, Reason, prelude::*, store::RecordStore};
 use rpcnet_postgres::{PostgresSettings, PostgresStore, test_server::TestPostgres};
 
 use crate::{
@@ -26,53 +24,6 @@ async fn connect(postgres: &TestPostgres, parameters: &str) -> Result<PostgresSt
     connected.map_err(|error| error.to_string())
 }
 
-/// Two tiers in one store. The payments of `checkout` are orders, whose step prints a cheque at `bank`.
-struct Shop {
-    checkout: TestServer,
-    bank: TestServer,
-}
-
-impl Shop {
-    async fn start(postgres: &TestPostgres, parameters: &str) -> Self {
-        let url = url(postgres, parameters);
-        Self {
-            checkout: TestServer::from_url(&url, postgres).await,
-            bank: TestServer::from_url(&url, postgres).await,
-        }
-    }
-
-    /// Starts a run of the order, which stores a value.
-    async fn start_run(&mut self) -> RunningCall {
-        let run = self.checkout.start_payment(1).await;
-        run.ctx.record_step("number", async |_| Ok(7)).await.unwrap();
-        run
-    }
-
-    /// Runs the step, and returns whether the bank has executed it.
-    async fn charge(&mut self, run: &RunningCall) -> bool {
-        let (ctx, bank) = (run.ctx.clone(), self.bank.client.clone());
-        let step = async move { ctx.step("charge", |id| bank.print_cheque(id, 5)).await };
-
-        let Ok(cheque) = self.bank.try_start_call(step).await else { return false };
-        cheque.finish(Ok(1)).await.unwrap();
-        true
-    }
-
-    async fn assert_refuses_charge(&mut self) -> String {
-        let run = self.start_run().await;
-        assert!(!self.charge(&run).await, "the step has run");
-
-        let error = run.finish(Ok(0)).await.unwrap_err();
-        assert_eq!(error.code(), Some(Code::FailedPrecondition), "{error}");
-        error.to_string()
-    }
-}
-
-async fn interrupt(run: RunningCall) {
-    let error = run.ctx.not_executed(PayError::Failed("not ready".to_owned()));
-    assert_eq!(reason(run.finish(Err(error)).await), Reason::StepIncomplete);
-}
-
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn the_claim_of_a_retry_that_is_older_than_the_records_is_never_committed() {
@@ -90,51 +41,55 @@ async fn the_claim_of_a_retry_that_is_older_than_the_records_is_never_committed(
     assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.records"), "0");
 }
 
+/// Returns whether the server runs the retry of a cheque without a record.
+async fn runs_retry(server: &mut TestServer, first_sent_at: Instant) -> bool {
+    let retrying = server.client.with(CallOptions::new().first_sent_at(first_sent_at));
+
+    match server.try_start_call(async move { retrying.print_cheque(Uuid::new_v4(), 5).await }).await {
+        Ok(cheque) => assert_eq!(cheque.finish(Ok(1)).await.unwrap(), 1),
+        Err(result) => {
+            assert_eq!(reason(result), Reason::DedupWindowExceeded);
+            return false;
+        }
+    }
+    true
+}
+
+/// Returns the time of a first attempt that is clearly later than the creation of the stores.
+fn first_attempt(postgres: &TestPostgres, schemas: &[&str]) -> Instant {
+    for schema in schemas {
+        postgres.sql(&format!("UPDATE {schema}.record_store SET forgotten = now() - interval '1h'"));
+    }
+    Instant::now()
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_switchover_is_no_loss_only_if_the_url_declares_it() {
     let mut postgres = start_durable_postgres();
-    let mut declared = Shop::start(&postgres, "&lossless=true").await;
-    let mut other = Shop::start(&postgres, "&namespace=other").await;
-    for shop in [&mut declared, &mut other] {
-        interrupt(shop.start_run().await).await;
-    }
+    let mut declared = TestServer::from_url(&url(&postgres, "&lossless=true"), &postgres).await;
+    let mut other = TestServer::from_url(&url(&postgres, "&namespace=other"), &postgres).await;
+    let first_sent_at = first_attempt(&postgres, &["rpcnet", "rpcnet_other"]);
 
     let _former = postgres.switch_over();
-    for server in [&declared.checkout, &declared.bank, &other.checkout, &other.bank] {
+    for server in [&declared, &other] {
         while server.store.check_health().await.is_err() {}
     }
 
-    let run = declared.start_run().await;
-    assert!(declared.charge(&run).await);
-    run.finish(Ok(1)).await.unwrap();
-
-    let error = other.assert_refuses_charge().await;
-    assert!(error.contains("`lossless=true`"), "{error}");
+    assert!(runs_retry(&mut declared, first_sent_at).await);
+    assert!(!runs_retry(&mut other, first_sent_at).await);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_restore_is_a_loss_although_the_url_declares_none() {
     let postgres = start_durable_postgres();
-    let mut shop = Shop::start(&postgres, "&lossless=true").await;
-    interrupt(shop.start_run().await).await;
+    let mut server = TestServer::from_url(&url(&postgres, "&lossless=true"), &postgres).await;
+    let first_sent_at = first_attempt(&postgres, &["rpcnet"]);
+    assert!(runs_retry(&mut server, first_sent_at).await);
 
-    shop.bank.store.mark_restored().await.unwrap();
-    shop.assert_refuses_charge().await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_loss_after_a_journal_of_release_0_2_4_is_found() {
-    let postgres = start_postgres();
-    let mut shop = Shop::start(&postgres, "").await;
-    interrupt(shop.start_run().await).await;
-
-    postgres.sql(&format!(
-        "{READ_COMMITTED}; UPDATE rpcnet.records SET token = 0; SELECT rpcnet.mark_restored()"
-    ));
-    shop.assert_refuses_charge().await;
+    server.store.mark_restored().await.unwrap();
+    assert!(!runs_retry(&mut server, first_sent_at).await);
 }
 
 #[tokio::test]
@@ -177,94 +132,6 @@ async fn settings_that_can_lose_writes_must_be_accepted() {
 
     let error = connect(&postgres, "&lossless=true&may_lose_writes=true").await.unwrap_err();
     assert!(error.contains("contradicts"), "{error}");
-}
-
-const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
-
-/// Returns the records to the copy in the table `backup`, as a failover to a standby that lags does.
-fn lose_writes(postgres: &TestPostgres) {
-    postgres.sql(&format!(
-        "{READ_COMMITTED}; DELETE FROM rpcnet.records; INSERT INTO rpcnet.records TABLE backup; SELECT rpcnet.mark_restored()"
-    ));
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_charge_that_is_lost_during_a_rerun_does_not_run_again() {
-    let postgres = start_postgres();
-    let mut shop = Shop::start(&postgres, "").await;
-
-    // Each value leaves an entry whose index a rerun reuses, so the lost entries leave no hole.
-    let run = shop.start_run().await;
-    for value in 0..10 {
-        run.ctx.record_step(&format!("value {value}"), async |_| Ok(value)).await.unwrap();
-    }
-    interrupt(run).await;
-
-    let run = shop.start_run().await;
-    postgres.sql("CREATE TABLE backup AS TABLE rpcnet.records");
-    assert!(shop.charge(&run).await);
-    run.ctx.record_step("receipt", async |_| Ok(())).await.unwrap();
-
-    // The run continues until the loss is clearly in the past.
-    lose_writes(&postgres);
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    interrupt(run).await;
-    Shop::start(&postgres, "").await.assert_refuses_charge().await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn an_error_before_a_charge_whose_entries_are_lost_does_not_end_the_order() {
-    let postgres = start_postgres();
-    let mut shop = Shop::start(&postgres, "").await;
-
-    let run = shop.start_run().await;
-    postgres.sql("CREATE TABLE backup AS TABLE rpcnet.records");
-    assert!(shop.charge(&run).await);
-    run.ctx.record_step("receipt", async |_| Ok(())).await.unwrap();
-    lose_writes(&postgres);
-    interrupt(run).await;
-
-    let rerun = shop.start_run().await;
-    assert_eq!(reason(rerun.finish(Err(PayError::Declined)).await), Reason::StepIncomplete);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_worker_whose_clock_is_behind_does_not_repeat_a_lost_charge() {
-    let postgres = start_postgres();
-    let mut shop = Shop::start(&postgres, "").await;
-    interrupt(shop.start_run().await).await;
-
-    // The first worker's clock is ahead.
-    let ahead = (std::time::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(60)).as_micros();
-    postgres.sql(&format!(
-        r#"CREATE TABLE backup AS TABLE rpcnet.records;
-           UPDATE backup SET response = decode(regexp_replace(encode(response, 'escape'), '_at":[1-9]\d*', '_at":{ahead}', 'g'), 'escape')
-           WHERE state = 'journal'"#
-    ));
-
-    let run = shop.start_run().await;
-    assert!(shop.charge(&run).await);
-    interrupt(run).await;
-
-    lose_writes(&postgres);
-    Shop::start(&postgres, "").await.assert_refuses_charge().await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn an_order_that_has_kept_all_its_entries_during_a_loss_continues() {
-    let postgres = start_postgres();
-    let mut shop = Shop::start(&postgres, "").await;
-
-    let run = shop.start_run().await;
-    shop.bank.store.mark_restored().await.unwrap();
-    interrupt(run).await;
-
-    let run = shop.start_run().await;
-    assert!(shop.charge(&run).await);
 }
 
 #[tokio::test]

@@ -2,11 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{
-    CallOptions, Reason,
-    prelude::Uuid,
-    store::{JournalStore, conformance::check_store},
-};
+use rpcnet::{CallOptions, Reason, prelude::Uuid, store::conformance::check_store};
 use rpcnet_postgres::{PostgresStore, sqlx::Executor, test_server::TestPostgres};
 
 use crate::bank::*;
@@ -139,56 +135,5 @@ async fn a_claim_is_durable_unless_both_the_settings_and_the_method_allow_otherw
         _ = fast.repeat_cheque(2) => panic!("the claim of a method without `rerun` did not wait"),
         _ = default.client.pay(Uuid::from_u128(3), 5) => panic!("the claim with the default settings did not wait"),
         () = wait_until(&postgres, "count(*) = 2 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") => {}
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-#[expect(deprecated, reason = "tests `record_step`")]
-async fn a_journal_disturbs_no_open_transaction_and_is_removed_only_after_its_request() {
-    let postgres = start_postgres();
-    let mut server = TestServer::start(&postgres.url()).await;
-    let end_window = || {
-        postgres.sql("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; UPDATE rpcnet.records SET check_at = now() WHERE state = 'journal'")
-    };
-
-    for (row, level) in (1..).zip(ISOLATION_LEVELS) {
-        let call = server.start_payment(row as u128).await;
-        let transaction = server.insert(level, row).await;
-        call.ctx.record_step("pay", async |_| Ok(())).await.unwrap();
-
-        end_window();
-        wait_until(
-            &postgres,
-            "bool_and(check_at > now() AND isfinite(check_at)) FROM rpcnet.records WHERE state = 'journal'",
-        )
-        .await;
-        assert_eq!(call.commit(&server.store, transaction, Ok(row)).await.unwrap(), row);
-
-        end_window();
-        wait_until(&postgres, "count(*) = 0 FROM rpcnet.records WHERE state = 'journal'").await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_restore_counts_as_a_loss_for_journals_and_an_expiry_does_not() {
-    let postgres = start_postgres();
-    let server = TestServer::start(&postgres.url()).await;
-    let hours_since_loss = async || server.store.time_since_loss().await.unwrap().unwrap().as_secs() / 3600;
-    let change = |statement: &str| {
-        postgres.sql(&format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {statement}"))
-    };
-
-    change("UPDATE rpcnet.record_store SET forgotten = now() - interval '2 hours'");
-    for hours in [2, 0] {
-        assert_eq!(hours_since_loss().await, hours);
-        change(
-            "INSERT INTO rpcnet.records SELECT id, id, id, 0, 0, now(), now(), '0', false, 'unknown', NULL FROM gen_random_uuid() id",
-        );
-        wait_until(&postgres, "count(*) = 0 FROM rpcnet.records").await;
-
-        assert_eq!(hours_since_loss().await, hours);
-        change("SELECT rpcnet.mark_restored()");
     }
 }

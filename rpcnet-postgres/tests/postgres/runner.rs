@@ -150,7 +150,7 @@ async fn long_test_a_restart_of_the_database_that_outlasts_the_leases_causes_no_
     // The holder reconnects only after the other runner has found the expired claims.
     postgres.sql(
         "SET statement_timeout = '120s'; DO $$ BEGIN \
-             WHILE NOT EXISTS (SELECT FROM rpcnet.requests WHERE run_at > pg_postmaster_start_time() + '3s') \
+             WHILE NOT EXISTS (SELECT FROM rpcnet.requests WHERE run_at > pg_postmaster_start_time()) \
                  LOOP PERFORM pg_sleep(0.01); END LOOP; \
              PERFORM pg_sleep(0.2); \
              ALTER ROLE holder LOGIN; \
@@ -182,7 +182,7 @@ async fn an_order_continues_through_pgbouncer_in_transaction_mode() {
     wait_until(&postgres, "failures >= 2 FROM rpcnet.open_requests").await;
 
     postgres.sql("ALTER TABLE away RENAME TO ledger");
-    wait_until(&postgres, "count(*) = 0 FROM rpcnet.requests").await;
+    wait_until(&postgres, "count(*) = 0 FROM rpcnet.open_requests").await;
 
     assert_eq!(second.place(request_id(7), 7).await.unwrap(), 7);
     assert_eq!((&*ledger(&postgres), shop.0.borrow().charges), ("7", 1));

@@ -5,18 +5,18 @@ use std::{fs, time::Duration};
 use rpcnet::{
     Result,
     prelude::*,
-    workspace::{Demand, DurableStore, Lane},
+    store::RecordStore,
+    workspace::{Demand, Lane},
 };
 use rpcnet_postgres::{PostgresStore, test_server::TestPostgres};
 use tokio::time::{Instant, sleep};
 
 use crate::bank::*;
 
-/// PostgreSQL can change the plan of a statement after its fifth run.
-const QUERIES: u32 = 8;
+/// The requests that a runner takes from each lane, 16 per query. PostgreSQL can change the plan of a statement after its fifth run.
+const TAKEN: usize = 8 * 16;
 
-/// Enough open requests for each of these queries to sweep a full batch.
-const FEW: u32 = QUERIES * 500;
+const FEW: u32 = 4000;
 
 const ANALYZE: &str = "ANALYZE rpcnet.records, rpcnet.requests";
 
@@ -24,9 +24,9 @@ const ANALYZE: &str = "ANALYZE rpcnet.records, rpcnet.requests";
 fn add_open_requests(postgres: &TestPostgres, count: u32, run_at: &str) {
     postgres.sql(&format!(
         "WITH pinned AS (INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, n, now(), \
-             clock_timestamp() + '999 years', '1h', false, 'unknown' FROM generate_series(1, {count}) n RETURNING id, token) \
-         INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id, lane) \
-             SELECT id, '', 'Orders/place', id, '{{}}', now(), {run_at}, 1, token % 3 FROM pinned"
+             rpcnet.pin(), '1h', false, 'unknown' FROM generate_series(1, {count}) n RETURNING id, token) \
+         INSERT INTO rpcnet.requests (id, cluster, method, request_id, arguments, opened_at, run_at, method_id, lane, steps_in) \
+             SELECT id, '', 'Orders/place', id, '{{}}', now(), {run_at}, 1, token % 3, 'steps' FROM pinned"
     ));
 }
 
@@ -42,7 +42,7 @@ enum Statistics {
 /// Returns the rows and index entries that the queries of a runner read, if half of `open` requests are due.
 async fn count_rows_read(postgres: &TestPostgres, open: u32, statistics: Statistics) -> u32 {
     let store = PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
-    store.prepare().await.unwrap();
+    store.durable_requests().unwrap().prepare().await.unwrap();
 
     postgres.sql(
         "INSERT INTO rpcnet.records SELECT gen_random_uuid(), gen_random_uuid(), gen_random_uuid(), 1, 1, now(), \
@@ -57,9 +57,15 @@ async fn count_rows_read(postgres: &TestPostgres, open: u32, statistics: Statist
         postgres.sql(ANALYZE);
     }
 
-    let demands = Lane::ALL.map(|lane| Demand { method_id: 1, lane, room: 16 });
-    for _ in 0..QUERIES {
-        assert_eq!(store.take_due("", &demands).await.unwrap().len(), 3 * 16);
+    for lane in Lane::ALL {
+        let mut left = TAKEN;
+        while left > 0 {
+            let demand = Demand { method_id: 1, lane, room: left.min(16) };
+            let taken = store.durable_requests().unwrap().take_due("", &[demand], true).await.unwrap();
+
+            assert!(!taken.is_empty());
+            left -= taken.len();
+        }
     }
 
     // A session reports its counters at its end.
@@ -83,7 +89,11 @@ async fn a_runner_reads_no_more_rows_with_ten_times_the_open_requests() {
         let many = count_rows_read(&postgres, 10 * FEW, statistics).await;
 
         // The planner and the clean-up of the store read a few rows too.
-        assert!(few >= FEW && many <= few + few / 10, "{statistics:?}: {few} rows, and then {many}");
+        println!("{statistics:?}: {few} rows, and then {many}");
+        assert!(
+            few as usize >= 3 * TAKEN && many <= few + few / 10,
+            "{statistics:?}: {few} rows, and then {many}"
+        );
     }
 }
 
@@ -102,10 +112,10 @@ trait Orders {
 
 impl Orders for () {}
 
-/// Returns the number of queries that look for due or ended requests. The log has one line for all statements of a query.
+/// Returns the number of queries that look for due requests. The log has one line for all statements of a query.
 fn count_runner_queries(postgres: &TestPostgres) -> u64 {
     let log = fs::read_to_string(postgres.socket_folder().join("log")).unwrap();
-    let is_of_runner = |line: &&str| line.contains("sweep_pins(") || line.contains("take_requests(");
+    let is_of_runner = |line: &&str| line.contains("claim_due(");
     log.lines().filter(is_of_runner).count() as u64
 }
 

@@ -1,26 +1,15 @@
 //! The lists and the changes of operators.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     Code,
-    requests::{RequestFilter, RequestInfo, RequestState, StepState},
-    workspace::{AnonymousCalls, OpenSummary},
+    requests::{Obstacle, RequestFilter, RequestInfo, RequestState, RequestsClient, StepState},
+    workspace::OpenSummary,
 };
+use serde::{Deserialize, Serialize};
 
 use super::*;
-
-/// Serves, and returns a channel whose calls have the rights of an operator.
-pub(super) fn serve(mut server: Server) -> Channel {
-    for methods in ["*", "rpcnet/*", "rpcnet/change_request"] {
-        server.allow(methods, ["*"]).unwrap();
-    }
-    server.worker_settings().anonymous_calls = AnonymousCalls::Accepted;
-
-    let channel = Channel::builder(server.local_addr()).connect_lazy();
-    tokio::spawn(server.serve());
-    channel.with(CallOptions::new().timeout(PATIENCE))
-}
 
 fn steps_of(request: &RequestInfo) -> Vec<(&str, StepState, Option<&str>)> {
     request.steps.iter().map(|step| (&*step.name, step.state, step.value.as_deref())).collect()
@@ -89,20 +78,20 @@ async fn lists_have_the_states_the_filters_and_the_pages() {
     let next = worker.requests.list(&first).await.unwrap().next;
     assert_eq!(worker.listed(|filter| filter.after = next).await, [4]);
 
-    let [summary] = &worker.store.summarize("prod").await.unwrap()[..] else {
+    let [summary] = &worker.durable_store().summarize("prod").await.unwrap()[..] else {
         panic!("one method has requests")
     };
     let OpenSummary { open, delayed, needing_operator, at_step, step, error, oldest_age, .. } = summary;
     assert_eq!([*open, *delayed, *needing_operator, *at_step, oldest_age.as_secs() / 3600], [4, 3, 2, 3, 2]);
     assert!(step.as_deref() == Some("ship") && error.as_ref().unwrap().contains("down"), "{summary:?}");
-    assert_eq!(worker.store.summarize("staging").await.unwrap(), []);
+    assert_eq!(worker.durable_store().summarize("staging").await.unwrap(), []);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_retry_continues_a_held_request() {
     let postgres = start_postgres();
-    Worker::without_runner(&postgres.url()).await.open_order().await;
+    Worker::without_runner(&postgres.url()).await.open_order(ID).await;
     update(&postgres, "UPDATE rpcnet.requests SET run_at = NULL, crashes = 10");
 
     let mut worker = Worker::start(&postgres.url()).await;
@@ -110,93 +99,7 @@ async fn a_retry_continues_a_held_request() {
 
     assert_eq!((order.state, steps_of(&order)), (RequestState::Held, OPEN_STEPS.into()));
     assert_eq!(order.caller.as_deref(), Some(CALLER));
-    worker.finish_order().await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_cancelled_request_keeps_its_steps_and_its_error_for_a_day() {
-    let postgres = start_postgres();
-    Worker::without_runner(&postgres.url()).await.open_order().await;
-    update(&postgres, "UPDATE rpcnet.requests SET run_at = NULL");
-
-    let worker = Worker::start(&postgres.url()).await;
-    assert_eq!(steps_of(&worker.requests.cancel(ID).await.unwrap()), OPEN_STEPS);
-
-    // The statement that releases all held requests.
-    make_due(&postgres);
-    let_days_pass(&postgres, 0.9).await;
-    wait_until(&postgres, "run_at > now() FROM rpcnet.requests").await;
-
-    worker.assert_cancelled().await;
-    assert_eq!(steps_of(&worker.requests.show(ID).await.unwrap().unwrap()), OPEN_STEPS);
-    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.open_requests"), "0");
-
-    let_days_pass(&postgres, 0.2).await;
-    wait_until(&postgres, "count(*) = 0 FROM rpcnet.requests").await;
-    wait_until(&postgres, "count(*) = 0 FROM rpcnet.records").await;
-    assert!(worker.runs.is_empty());
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_handler_cannot_commit_after_the_cancel() {
-    for level in ISOLATION_LEVELS {
-        let postgres = start_postgres();
-        let pool = PgPool::connect(&postgres.url()).await.unwrap();
-        let mut worker = Worker::start(&postgres.url()).await;
-        let (run, call) = worker.place(ID).await;
-        run.charge(5).await;
-
-        let mut transaction =
-            pool.begin_with(AssertSqlSafe(format!("BEGIN ISOLATION LEVEL {level}"))).await.unwrap();
-        sqlx::query("INSERT INTO ledger VALUES (1)").execute(&mut *transaction).await.unwrap();
-        worker.requests.cancel(ID).await.unwrap();
-
-        let result = worker.store.complete(&run.ctx, transaction, Payment::Ok(5)).await;
-        run.end(result);
-
-        assert_eq!(reason(call.await.unwrap()), Reason::RequestCancelled, "{level}");
-        assert_eq!(ledger(&postgres), "");
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_cancel_waits_for_a_commit_that_has_begun_and_then_fails() {
-    let postgres = start_postgres();
-    let pool = PgPool::connect(&postgres.url()).await.unwrap();
-    let mut worker = Worker::start(&postgres.url()).await;
-    let (run, call) = worker.place(ID).await;
-    run.charge(5).await;
-
-    // The commit of the handler stops at this lock, after it has changed its record.
-    postgres.sql(
-        "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END'; \
-         CREATE CONSTRAINT TRIGGER pause AFTER INSERT ON ledger INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause()",
-    );
-    let mut gate = pool.begin().await.unwrap();
-    sqlx::query("SELECT pg_advisory_xact_lock(1)").execute(&mut *gate).await.unwrap();
-    let mut transaction = pool.begin().await.unwrap();
-    sqlx::query("INSERT INTO ledger VALUES (1)").execute(&mut *transaction).await.unwrap();
-
-    let waits_in = |text| {
-        format!("count(*) > 0 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%{text}%'")
-    };
-    let cancel = async {
-        wait_until(&postgres, &waits_in("COMMIT")).await;
-        let open_gate = async {
-            wait_until(&postgres, &waits_in("cancel_request")).await;
-            gate.rollback().await.unwrap();
-        };
-        tokio::join!(worker.requests.cancel(ID), open_gate).0
-    };
-    let (result, cancelled) =
-        tokio::join!(worker.store.complete(&run.ctx, transaction, Payment::Ok(5)), cancel);
-    run.end(result);
-
-    assert_eq!(cancelled.unwrap_err().code(), Some(Code::NotFound));
-    assert_eq!((call.await.unwrap().unwrap(), ledger(&postgres)), (5, "1".to_owned()));
+    worker.finish_order(ID).await;
 }
 
 #[tokio::test]
@@ -205,7 +108,7 @@ async fn sql_cancels_too_and_also_a_request_whose_record_was_deleted() {
     for deletes_record in [false, true] {
         let postgres = start_postgres();
         let mut worker = Worker::without_runner(&postgres.url()).await;
-        worker.open_order().await;
+        worker.open_order(ID).await;
         if deletes_record {
             update(&postgres, "DELETE FROM rpcnet.records WHERE id IN (SELECT id FROM rpcnet.requests)");
         }
@@ -246,7 +149,7 @@ async fn a_server_without_durable_methods_creates_no_table_and_lists_those_of_a_
     assert_eq!(count("*").await, 0);
     assert_eq!(postgres.sql("SELECT to_regclass('rpcnet.requests') IS NULL"), "t");
 
-    Worker::without_runner(&postgres.url()).await.open_order().await;
+    Worker::without_runner(&postgres.url()).await.open_order(ID).await;
     for (methods, expected) in [("*", 1), ("Orders", 1), ("Orders/place", 1), ("Order", 0), ("%", 0)] {
         assert_eq!(count(methods).await, expected, "{methods}");
     }
@@ -255,4 +158,131 @@ async fn a_server_without_durable_methods_creates_no_table_and_lists_those_of_a_
     assert_eq!(requests.clone().except(vec!["Orders".into()]).show(ID).await.unwrap(), None);
     assert_eq!(requests.show(ID).await.unwrap().unwrap().arguments, None);
     assert_eq!(requests.cancel(ID).await.unwrap_err().code(), Some(Code::PermissionDenied));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn orders_finish_while_a_statement_of_an_operator_stays_uncommitted() {
+    for statement in [
+        "UPDATE rpcnet.requests SET run_at = NULL".to_owned(),
+        format!("UPDATE rpcnet.requests SET run_at = now(), crashes = 0 WHERE request_id = '{ID}'"),
+        format!(
+            "SELECT rpcnet.cancel_request(id, 'ann') FROM rpcnet.open_requests WHERE request_id = '{ID}'"
+        ),
+    ] {
+        let postgres = start_postgres();
+        let mut first = Worker::without_runner(&postgres.url()).await;
+        first.open_order(ID).await;
+        make_due(&postgres);
+        let (running, call) = first.place(Uuid::from_u128(8)).await;
+
+        let uncommitted = begin(&postgres, "READ COMMITTED", &statement).await;
+        running.charge(5).await;
+        running.end(Ok(5));
+        assert_eq!(call.await.unwrap().unwrap(), 5, "{statement}");
+
+        let mut second = Worker::start(&postgres.url()).await;
+        second.open_order(Uuid::from_u128(9)).await;
+        second.finish_order(Uuid::from_u128(9)).await;
+
+        uncommitted.rollback().await.unwrap();
+        second.finish_order(ID).await;
+    }
+}
+
+/// Starts a worker for the open order, and returns its run. After a failure of that run, the next one waits for most of a minute.
+async fn deploy(postgres: &TestPostgres) -> (Worker, Run) {
+    update(postgres, "UPDATE rpcnet.requests SET failures = 10, run_at = now()");
+
+    let mut worker = Worker::start(&postgres.url()).await;
+    let run = worker.next_run().await;
+    (worker, run)
+}
+
+/// Returns the obstacle and the step of the order, once its run has failed.
+async fn wait_for_obstacle(postgres: &TestPostgres, worker: &Worker) -> (Obstacle, String) {
+    wait_until(postgres, "failures = 11 FROM rpcnet.open_requests").await;
+
+    let order = worker.requests.show(ID).await.unwrap().unwrap();
+    (order.obstacle.unwrap(), order.step.unwrap())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_operator_skips_a_begun_step_but_none_with_a_value() {
+    let postgres = start_postgres();
+    Worker::without_runner(&postgres.url()).await.open_order(ID).await;
+
+    let (mut worker, run) = deploy(&postgres).await;
+    run.charge(6).await;
+    run.end(Ok(5));
+    assert_eq!(wait_for_obstacle(&postgres, &worker).await, (Obstacle::UnreachedStep, "ship".into()));
+
+    let refused = worker.requests.skip_step(ID, "charge").await.unwrap_err();
+    assert!(refused.to_string().contains("has taken effect"), "{refused}");
+    worker.requests.skip_step(ID, "ship").await.unwrap();
+
+    let run = worker.next_run().await;
+    assert_eq!(run.charge(6).await, 5);
+    run.end(Ok(5));
+    assert_eq!(worker.client.place(ID, NOTE.into()).await.unwrap(), 5);
+}
+
+/// The column `step` has the type `text`, which cannot contain NUL.
+const STEP_NAMES: [&str; 2] = ["prüfen", "check\0"];
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_operator_allows_a_new_step() {
+    for name in STEP_NAMES {
+        let postgres = start_postgres();
+        Worker::without_runner(&postgres.url()).await.open_order(ID).await;
+
+        let (mut worker, run) = deploy(&postgres).await;
+        let blocked = run.step(name, 1).await;
+        run.end(blocked);
+        let (obstacle, shown_name) = wait_for_obstacle(&postgres, &worker).await;
+        assert_eq!(obstacle, Obstacle::NewStep);
+
+        worker.requests.allow_step(ID, "pack").await.unwrap_err();
+        worker.requests.allow_step(ID, &shown_name).await.unwrap();
+
+        let run = worker.next_run().await;
+        assert_eq!(run.step(name, 2).await, Ok(2), "{name:?}");
+        worker.finish_run(run, ID).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_operator_accepts_a_dropped_field_of_a_value() {
+    #[derive(Serialize, Deserialize)]
+    struct NewPrice {
+        cents: i64,
+        discount: i64,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Price {
+        cents: i64,
+    }
+
+    for name in STEP_NAMES {
+        let postgres = start_postgres();
+        let (run, call) = Worker::without_runner(&postgres.url()).await.place(ID).await;
+        run.ctx.run_infallible_step(name, |_| async { NewPrice { cents: 5, discount: 1 } }).await.unwrap();
+        run.end(Err(PayError::Declined));
+        call.await.unwrap().unwrap_err();
+
+        let end_without_discount = async |run: Run| {
+            let price = run.ctx.run_infallible_step(name, |_| async { Price { cents: 6 } }).await;
+            run.end(price.map(|price| price.cents).map_err(PayError::from));
+        };
+        let (mut worker, run) = deploy(&postgres).await;
+        end_without_discount(run).await;
+        assert_eq!(wait_for_obstacle(&postgres, &worker).await.0, Obstacle::DroppedField);
+
+        worker.requests.accept_dropped_field(ID).await.unwrap();
+        end_without_discount(worker.next_run().await).await;
+        assert_eq!(worker.client.place(ID, NOTE.into()).await.unwrap(), 5);
+    }
 }

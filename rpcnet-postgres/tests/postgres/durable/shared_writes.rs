@@ -1,37 +1,44 @@
 //! Concurrent orders share the transactions of their writes.
 
-use rpcnet::store::conformance::check_store;
+use rpcnet::store::{RecordStore, conformance::check_store};
+use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::*;
 use crate::proxy::{Fault, Proxy};
 
 type Order = (Run, JoinHandle<CallResult>);
-type Step = JoinHandle<Result<String, StepError<PayError>>>;
 
-/// The entries of the step `ship`. An order has two earlier ones.
-const SHIP_ENTRIES: &str = "rpcnet.records WHERE state = 'journal' AND get_byte(uuid_send(id), 15) >= 2";
+const SHIP_STEPS: &str = "rpcnet.steps WHERE name = 'ship'";
 
 /// Places the orders 1 to `count`, and charges them one after the other.
-async fn charge_orders(worker: &mut Worker, count: u128) -> Vec<Order> {
+async fn charge_orders(postgres: &TestPostgres, worker: &mut Worker, count: u128) -> Vec<Order> {
     let mut orders = Vec::new();
     for number in 1..=count {
         let (run, call) = worker.place(Uuid::from_u128(number)).await;
         run.charge(5).await;
         orders.push((run, call));
     }
+
+    wait_for_values(postgres, count).await;
     orders
 }
 
-/// Starts the step `ship`, whose value has this length.
-fn start_shipping((run, _): &Order, length: usize) -> Step {
-    let ctx = run.ctx.clone();
-    tokio::spawn(async move { ctx.run_step("ship", |_| async move { Ok("x".repeat(length)) }).await })
+/// Starts the step `ship`, which never ends. The receiver gets a message when its function runs.
+fn start_shipping((run, _): &Order) -> oneshot::Receiver<()> {
+    let (ctx, (sender, started)) = (run.ctx.clone(), oneshot::channel());
+    let ship = |_| async {
+        sender.send(()).unwrap();
+        std::future::pending::<()>().await;
+    };
+
+    tokio::spawn(async move { ctx.run_infallible_step("ship", ship).await });
+    started
 }
 
-/// Ships the orders at the same time.
+/// Starts to ship the orders at the same time.
 async fn ship(orders: &[Order]) {
-    for step in Vec::from_iter(orders.iter().map(|order| start_shipping(order, 1))) {
-        assert_eq!(step.await.unwrap().unwrap(), "x");
+    for started in Vec::from_iter(orders.iter().map(start_shipping)) {
+        started.await.unwrap();
     }
 }
 
@@ -56,7 +63,7 @@ fn rows_per_transaction(postgres: &TestPostgres, rows: &str) -> Vec<u32> {
 }
 
 fn responses_per_transaction(postgres: &TestPostgres) -> Vec<u32> {
-    rows_per_transaction(postgres, "rpcnet.records WHERE state = 'responded' AND fence <> 0")
+    rows_per_transaction(postgres, "rpcnet.records WHERE state = 'responded'")
 }
 
 #[tokio::test]
@@ -70,7 +77,7 @@ async fn the_store_conforms_with_the_functions_of_durable_methods() {
 
         let url = format!("{}&namespace=n{}", postgres.url(), Uuid::new_v4().simple());
         let store = PostgresStore::connect(&url, settings).await.unwrap();
-        store.prepare().await.unwrap();
+        store.durable_requests().unwrap().prepare().await.unwrap();
         store
     })
     .await;
@@ -78,18 +85,16 @@ async fn the_store_conforms_with_the_functions_of_durable_methods() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn up_to_32_entries_or_responses_share_a_transaction() {
+async fn up_to_32_starts_or_responses_share_a_transaction() {
     let postgres = start_postgres();
     let mut worker = Worker::without_runner(&postgres.url()).await;
-    let orders = charge_orders(&mut worker, 40).await;
+    let mut orders = charge_orders(&postgres, &mut worker, 80).await;
+
+    end(orders.split_off(40)).await;
+    assert_eq!(responses_per_transaction(&postgres), [32, 8]);
 
     ship(&orders).await;
-    let entries = rows_per_transaction(&postgres, SHIP_ENTRIES);
-    assert_eq!((entries.iter().sum(), entries[0]), (80, 32));
-
-    end(orders).await;
-    let responses = responses_per_transaction(&postgres);
-    assert_eq!((responses.iter().sum(), responses[0]), (40, 32));
+    assert_eq!(rows_per_transaction(&postgres, SHIP_STEPS), [32, 8]);
 }
 
 #[tokio::test]
@@ -97,80 +102,57 @@ async fn up_to_32_entries_or_responses_share_a_transaction() {
 async fn a_locked_record_does_not_split_the_transaction_of_the_other_orders() {
     let postgres = start_postgres();
     let mut worker = Worker::without_runner(&postgres.url()).await;
-    let mut orders = charge_orders(&mut worker, 10).await;
+    let mut shipped = charge_orders(&postgres, &mut worker, 10).await;
+    let mut ended = shipped.split_off(5);
 
-    let mut holder = PgPool::connect(&postgres.url()).await.unwrap().begin().await.unwrap();
-    let lock = format!(
-        "SELECT FROM rpcnet.records WHERE id IN ('{}', '{}') FOR UPDATE",
-        record_of(&postgres, 1),
-        record_of(&postgres, 2)
-    );
-    sqlx::query(AssertSqlSafe(lock)).execute(&mut *holder).await.unwrap();
+    let [first, sixth] = [1, 6].map(|order| record_of(&postgres, order));
+    let lock = format!("SELECT FROM rpcnet.records WHERE id IN ('{first}', '{sixth}') FOR UPDATE");
+    let holder = begin(&postgres, "READ COMMITTED", &lock).await;
 
-    let locked_step = start_shipping(&orders[0], 1);
-    ship(&orders[2..]).await;
-    assert_eq!(rows_per_transaction(&postgres, SHIP_ENTRIES), [8, 8]);
-    assert!(matches!(locked_step.await.unwrap(), Err(StepError::Incomplete(_))));
+    let locked_step = start_shipping(&shipped[0]);
+    ship(&shipped[1..]).await;
+    assert_eq!(rows_per_transaction(&postgres, SHIP_STEPS), [4]);
 
-    let (locked_run, locked_call) = orders.remove(1);
+    let (locked_run, locked_call) = ended.remove(0);
     locked_run.end(Ok(5));
-    end(orders.split_off(1)).await;
-    assert_eq!(responses_per_transaction(&postgres), [8]);
+    end(ended).await;
+    assert_eq!(responses_per_transaction(&postgres), [4]);
 
     holder.rollback().await.unwrap();
+    locked_step.await.unwrap();
     assert_eq!(locked_call.await.unwrap().unwrap(), 5);
-    assert_eq!(responses_per_transaction(&postgres), [8, 1]);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_large_value_has_its_own_transaction() {
+async fn a_large_write_has_its_own_transaction() {
     let postgres = start_postgres();
     let mut worker = Worker::without_runner(&postgres.url()).await;
-    let orders = charge_orders(&mut worker, 10).await;
+    let mut orders = charge_orders(&postgres, &mut worker, 10).await;
 
-    let large = start_shipping(&orders[0], 10_000);
-    ship(&orders[1..]).await;
+    let (run, call) = orders.remove(0);
+    let large = run.ctx.final_error(PayError::Failed("x".repeat(10_000)));
+    run.end(Err(large));
+    end(orders).await;
 
-    assert_eq!(large.await.unwrap().unwrap().len(), 10_000);
-    assert_eq!(rows_per_transaction(&postgres, SHIP_ENTRIES), [10, 9, 1]);
+    assert_eq!(failure(call.await.unwrap()).len(), 10_000);
+    assert_eq!(responses_per_transaction(&postgres), [9, 1]);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn large_arguments_open_their_request_in_their_own_transaction() {
+async fn a_write_that_postgres_rejects_fails_no_other_order() {
     let postgres = start_postgres();
     let mut worker = Worker::without_runner(&postgres.url()).await;
-
-    let mut orders = Vec::new();
-    for length in [10_000, 1, 1, 1] {
-        let client = worker.client.clone();
-        let call = tokio::spawn(async move { client.place(Uuid::new_v4(), "x".repeat(length)).await });
-        orders.push((worker.next_run().await, call));
-    }
-    ship(&orders).await;
-
-    assert_eq!(rows_per_transaction(&postgres, "rpcnet.requests"), [3, 1]);
-    assert_eq!(rows_per_transaction(&postgres, "rpcnet.records WHERE fence = 0"), [3, 1]);
-
-    let kinds = "SELECT count(DISTINCT (cluster, method, caller, method_id, owner, identity)) FROM rpcnet.open_requests";
-    assert_eq!(postgres.sql(kinds), "1");
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn an_entry_that_postgres_rejects_fails_no_other_order() {
-    let postgres = start_postgres();
-    let mut worker = Worker::without_runner(&postgres.url()).await;
-    let orders = charge_orders(&mut worker, 10).await;
+    let orders = charge_orders(&postgres, &mut worker, 10).await;
     let record = record_of(&postgres, 1);
-    postgres.sql(&format!("ALTER TABLE rpcnet.records ADD CHECK (fingerprint <> '{record}') NOT VALID"));
+    postgres.sql(&format!("ALTER TABLE rpcnet.steps ADD CHECK (request <> '{record}') NOT VALID"));
 
-    let rejected = start_shipping(&orders[0], 1);
+    let mut rejected = start_shipping(&orders[0]);
     ship(&orders[1..]).await;
 
-    assert!(matches!(rejected.await.unwrap(), Err(StepError::Incomplete(_))));
-    assert_eq!(postgres.sql(&format!("SELECT count(*) FROM {SHIP_ENTRIES}")), "18");
+    assert!(rejected.try_recv().is_err());
+    assert_eq!(postgres.sql(&format!("SELECT count(*) FROM {SHIP_STEPS}")), "9");
 }
 
 #[tokio::test]
@@ -180,16 +162,31 @@ async fn orders_continue_after_the_response_to_their_transaction_is_lost() {
     let proxy = Proxy::start(&postgres).await;
     let mut worker = Worker::without_runner(&proxy.url()).await;
     // The statement must fit into one read of the proxy.
-    let orders = charge_orders(&mut worker, 3).await;
+    let mut orders = charge_orders(&postgres, &mut worker, 6).await;
 
-    proxy.inject("try_append", Fault::LoseResponse);
+    proxy.inject("rpcnet.respond(", Fault::LoseResponse);
+    end(orders.split_off(3)).await;
+
+    proxy.inject("rpcnet.write_steps(", Fault::LoseResponse);
     ship(&orders).await;
-    assert_eq!(postgres.sql(&format!("SELECT count(*) FROM {SHIP_ENTRIES}")), "6");
-
-    proxy.inject("try_finish", Fault::LoseResponse);
-    end(orders).await;
     assert!(proxy.has_injected());
-    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.open_requests"), "0");
+    assert_eq!(postgres.sql(&format!("SELECT {ROW_COUNTS}, count(*) FROM rpcnet.open_requests")), "6 6 9|3");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_request_runs_once_after_the_response_to_its_first_write_is_lost() {
+    let postgres = start_postgres();
+    let proxy = Proxy::start(&postgres).await;
+    let worker = Worker::start(&format!("{}?lease=10s", proxy.url())).await;
+
+    proxy.inject("rpcnet.open_request(", Fault::LoseResponse);
+    if let Err(error) = worker.client.pack(ID, 3, false).await {
+        assert_eq!(error.executed(), rpcnet::Executed::Unknown, "{error}");
+    }
+
+    wait_until(&postgres, "kept_until IS NOT NULL FROM rpcnet.requests").await;
+    assert_eq!((proxy.has_injected(), worker.work_count()), (true, 3));
 }
 
 #[tokio::test]
@@ -197,23 +194,18 @@ async fn orders_continue_after_the_response_to_their_transaction_is_lost() {
 async fn the_transactions_of_two_servers_do_not_wait_for_each_other() {
     let postgres = start_postgres();
     let mut worker = Worker::without_runner(&postgres.url()).await;
-    let _orders = charge_orders(&mut worker, 2).await;
-    let records = [1, 2].map(|order| record_of(&postgres, order));
+    let _orders = charge_orders(&postgres, &mut worker, 1).await;
 
-    let pool = PgPool::connect(&postgres.url()).await.unwrap();
-    let begin = || pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
-    let mut transactions = [begin().await.unwrap(), begin().await.unwrap()];
-    let mut call = async |server: usize, function: &str, record: &str| -> bool {
-        let query = format!("SELECT rpcnet.{function} FROM rpcnet.records WHERE id = '{record}'");
-        sqlx::query_scalar(AssertSqlSafe(query)).fetch_one(&mut *transactions[server]).await.unwrap()
-    };
+    let write = "write_steps(id, fence, '{}')";
+    let select = |function| format!("SELECT rpcnet.{function} FROM rpcnet.records");
+    let _holder = begin(&postgres, "READ COMMITTED", &select(write)).await;
 
-    let finish = "try_finish(id, fence, 'unknown', NULL)";
-    assert!(call(0, finish, &records[0]).await && call(1, finish, &records[1]).await);
-
-    let entry = format!("id, fence, '{ID}', '{ID}', ''");
-    let open = format!("try_open({entry}{})", ", NULL".repeat(14));
-    for function in [finish, &format!("try_append({entry})"), &open] {
-        assert!(!call(0, function, &records[1]).await && !call(1, function, &records[0]).await, "{function}");
+    for function in [
+        write,
+        "respond(id, fence, '{}', '')",
+        "leave_open(id, fence, '{}', '1s', 1, 0, 1, NULL, NULL, NULL)",
+    ] {
+        assert_eq!(postgres.sql(&select(function)), "locked", "{function}");
     }
+    assert_eq!(postgres.sql(&select("try_finish(id, fence, 'unknown', NULL)")), "f");
 }

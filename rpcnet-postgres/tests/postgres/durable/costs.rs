@@ -1,0 +1,212 @@
+//! The work of the database for durable requests, in transactions, statements and blocks.
+
+use rpcnet::requests::RequestFilter;
+
+use super::*;
+
+/// Parts of the statements of each kind.
+const POLLS: &str = "claim_due";
+const RUNS: &str = r"open_request\(|write_steps|leave_open|respond\(|ORDER BY s.number";
+const OPERATOR: &str = "request_state|ORDER BY s.number|run_at = least";
+const COUNTS_AND_SWEEPS: &str = "by_step|mark_ended|forget_requests|sweep_pins";
+
+fn start_counting_postgres() -> TestPostgres {
+    let postgres =
+        TestPostgres::spawn_with(&["shared_preload_libraries=pg_stat_statements", "autovacuum=off"]);
+    postgres.sql("CREATE EXTENSION pg_stat_statements");
+    postgres
+}
+
+fn reset_counts(postgres: &TestPostgres) {
+    postgres.sql("SELECT pg_stat_statements_reset()");
+}
+
+fn statements_of(kind: &str) -> String {
+    format!("pg_stat_statements WHERE query ~ '{kind}' AND query !~ 'pg_stat_statements'")
+}
+
+/// Returns the blocks that the statements of a kind have used since the last reset.
+fn count_blocks(postgres: &TestPostgres, kind: &str) -> u64 {
+    let blocks = format!("SELECT sum(shared_blks_hit + shared_blks_read) FROM {}", statements_of(kind));
+    postgres.sql(&blocks).parse().unwrap()
+}
+
+/// Returns the blocks of one count of the open requests and one sweep.
+async fn count_background_blocks(postgres: &TestPostgres) -> u64 {
+    let statements = statements_of(COUNTS_AND_SWEEPS);
+    reset_counts(postgres);
+    wait_until(postgres, &format!("count(*) = 4 FROM {statements}")).await;
+
+    let blocks =
+        format!("SELECT ceil(sum((shared_blks_hit + shared_blks_read)::numeric / calls)) FROM {statements}");
+    postgres.sql(&blocks).parse().unwrap()
+}
+
+/// Compares the blocks for some amount of data and for ten times as much. A larger index adds some blocks to each look-up.
+#[track_caller]
+fn assert_grows_at_most(factor: u64, work: &str, blocks: [u64; 2]) {
+    let [few, many] = blocks;
+    println!("{work}: {few} blocks, and then {many}");
+
+    assert!(few > 0 && many <= factor * (few + few / 10) + 20, "{work}: {few} blocks, and then {many}");
+}
+
+/// Lists all open requests in pages of 100.
+async fn list_all(worker: &Worker) -> Vec<Uuid> {
+    let (mut keys, mut filter) = (Vec::new(), RequestFilter::default());
+    loop {
+        let page = worker.requests.list(&filter).await.unwrap();
+        keys.extend(page.requests.iter().map(|request| request.key));
+
+        filter.after = page.next;
+        if filter.after.is_none() {
+            return keys;
+        }
+    }
+}
+
+/// Returns the blocks of a list of all open requests, and those of `rpcnet requests retry --all`.
+async fn count_operator_blocks(postgres: &TestPostgres, worker: &Worker, open: u32) -> [u64; 2] {
+    reset_counts(postgres);
+    let keys = list_all(worker).await;
+    let list = count_blocks(postgres, OPERATOR);
+    assert_eq!(keys.len(), open as usize);
+
+    for key in keys {
+        worker.requests.retry(key).await.unwrap();
+    }
+    [list, count_blocks(postgres, OPERATOR)]
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn three_steps_take_five_commits_and_four_flushes() {
+    let postgres = start_postgres();
+    let worker = Worker::without_runner(&postgres.url()).await;
+
+    // The trigger runs at the commit of each transaction that has written.
+    postgres.sql(
+        "CREATE TABLE commits (id xid8 PRIMARY KEY, is_flushed boolean); \
+         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+             INSERT INTO public.commits VALUES (pg_current_xact_id(), current_setting('synchronous_commit') <> 'off') ON CONFLICT DO NOTHING; \
+             RETURN NULL; \
+         END $$",
+    );
+    for table in ["records", "renewals", "requests", "steps"] {
+        postgres.sql(&format!(
+            "CREATE CONSTRAINT TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON rpcnet.{table} INITIALLY DEFERRED \
+             FOR EACH ROW EXECUTE FUNCTION note()"
+        ));
+    }
+
+    assert_eq!(worker.client.pack(ID, 3, false).await.unwrap(), 6);
+    assert_eq!(postgres.sql("SELECT array_agg(is_flushed ORDER BY id) FROM commits"), "{f,t,t,t,t}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL, and takes long"]
+async fn long_test_12_000_steps_with_a_rerun_run_once_and_cost_ten_times_as_much_as_1_200() {
+    let mut blocks = [0; 2];
+
+    for (blocks, items) in blocks.iter_mut().zip([1_200, 12_000]) {
+        let postgres = start_counting_postgres();
+        let worker = Worker::start(&postgres.url()).await;
+        reset_counts(&postgres);
+
+        worker.client.pack(ID, items, true).await.unwrap_err();
+        let sum = worker.client.pack(ID, items, true).await.unwrap();
+
+        assert_eq!((sum, worker.work_count()), ((1..=i64::from(items)).sum(), items));
+        *blocks = count_blocks(&postgres, RUNS);
+    }
+    assert_grows_at_most(10, "steps", blocks);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL, and takes long"]
+async fn long_test_ten_times_the_open_requests_cost_operators_and_counts_ten_times_as_much() {
+    let mut blocks = Vec::new();
+
+    for open in [400, 4_000] {
+        let postgres = start_counting_postgres();
+        let mut worker = Worker::without_runner(&postgres.url()).await;
+        worker.open_order(ID).await;
+        copy_request(&postgres, ID, open - 1);
+
+        let background = count_background_blocks(&postgres).await;
+        let [list, retry] = count_operator_blocks(&postgres, &worker, open).await;
+        blocks.push([background, list, retry]);
+    }
+
+    for (index, work) in ["counts and sweeps", "list", "retry --all"].into_iter().enumerate() {
+        assert_grows_at_most(10, work, [blocks[0][index], blocks[1][index]]);
+    }
+}
+
+/// Adds requests whose rows have had the same changes as those of finished ones.
+async fn add_finished_requests(postgres: &TestPostgres, worker: &mut Worker, count: u32) {
+    let (run, call) = worker.place(ID).await;
+    update(postgres, "UPDATE rpcnet.requests SET run_at = now() - interval '1 min'");
+    copy_request(postgres, ID, count - 1);
+
+    run.end(Ok(5));
+    call.await.unwrap().unwrap();
+    update(
+        postgres,
+        "UPDATE rpcnet.records SET state = 'responded' WHERE state = 'running'; \
+         UPDATE rpcnet.requests SET run_at = NULL, kept_until = now() + '24h' WHERE kept_until IS NULL",
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL, and takes long"]
+async fn long_test_ten_times_the_finished_requests_cost_orders_operators_and_counts_no_more() {
+    let mut blocks = Vec::new();
+
+    for finished in [2_000, 20_000] {
+        let postgres = start_counting_postgres();
+        let mut worker = Worker::without_runner(&postgres.url()).await;
+        add_finished_requests(&postgres, &mut worker, finished).await;
+        postgres.sql("VACUUM");
+
+        reset_counts(&postgres);
+        for number in 100..150 {
+            worker.open_order(Uuid::from_u128(number)).await;
+        }
+        let orders = count_blocks(&postgres, RUNS);
+
+        let background = count_background_blocks(&postgres).await;
+        let [list, retry] = count_operator_blocks(&postgres, &worker, 50).await;
+        blocks.push([orders, background, list, retry]);
+    }
+
+    for (index, work) in ["orders", "counts and sweeps", "list", "retry --all"].into_iter().enumerate() {
+        assert_grows_at_most(1, work, [blocks[0][index], blocks[1][index]]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL, and takes long"]
+async fn long_test_idle_polls_do_not_grow_with_the_requests_that_finish_beside_a_long_transaction() {
+    let mut blocks = [0; 2];
+
+    for (blocks, finished) in blocks.iter_mut().zip([10_000, 100_000]) {
+        let postgres = start_counting_postgres();
+        let mut first = Worker::without_runner(&postgres.url()).await;
+        let _report = begin(&postgres, "REPEATABLE READ", "SELECT 1").await;
+        add_finished_requests(&postgres, &mut first, finished).await;
+
+        // The first poll of a worker knows nothing of the table. Each poll has one statement per method and lane.
+        let _idle = Worker::start(&postgres.url()).await;
+        let polls = statements_of(POLLS);
+        for count in [2, 10] {
+            reset_counts(&postgres);
+            wait_until(&postgres, &format!("sum(calls) >= {count} * 9 FROM {polls}")).await;
+        }
+
+        let mean =
+            format!("SELECT ceil(9 * sum(shared_blks_hit + shared_blks_read) / sum(calls)) FROM {polls}");
+        *blocks = postgres.sql(&mean).parse().unwrap();
+    }
+    assert_grows_at_most(1, "idle poll", blocks);
+}
