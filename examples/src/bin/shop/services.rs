@@ -40,12 +40,8 @@ pub(crate) trait Checkout {
 
 impl Checkout for Till {
     async fn place(&self, ctx: Context, _request_id: Uuid, cents: u64) -> Result<String, ShopError> {
-        let charge = match ctx.run_step("charge", |id| self.payment.charge(id, cents)).await {
-            Err(StepError::Failed(CallError::App(ShopError::Declined))) => {
-                return Err(ctx.final_error(ShopError::Declined));
-            }
-            result => result?,
-        };
+        let charge = ctx.run_call("charge", |id| self.payment.charge(id, cents)).await?;
+        let charge = charge.map_err(|refusal| ctx.final_error(refusal))?;
 
         let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, cents)).await?;
         Ok(format!("charge {charge}, {parcel}"))
@@ -101,8 +97,9 @@ pub(crate) struct Warehouse {
 
 impl Shipping for Warehouse {
     async fn ship(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<String, ShopError> {
-        // A read needs no id. As a step, its failure does not become the recorded result of `ship`.
-        let pence = ctx.run_step("customs", |_| self.currency.convert(cents)).await?;
+        // Nothing is shipped yet. With this mark, the error does not become the recorded result of `ship`.
+        let pence = self.currency.convert(cents).await;
+        let pence = pence.map_err(|error| ctx.not_executed(ShopError::Unavailable(error.to_string())))?;
 
         self.parcels.lock().await.insert(request_id);
         Ok(format!("a parcel worth {pence} pence"))
