@@ -15,14 +15,9 @@ struct PaymentService {
 }
 
 impl Payment for PaymentService {
-    async fn charge(
-        &self,
-        ctx: Context,
-        _request_id: Uuid,
-        cents: u64,
-    ) -> rpcnet::Result<Option<Receipt>> {
+    async fn charge(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<Option<Receipt>> {
         // A crash can cause a second call to the provider, but with the same key. An `Err` is not
         // recorded, so that a retry can succeed. A final result, such as a decline, is an `Ok`.
-        Ok(ctx.run_step("card", |key| self.cards.charge(key, cents)).await?)
+        self.cards.charge(request_id, cents).await
     }
 }

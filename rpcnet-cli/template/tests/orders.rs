@@ -63,6 +63,10 @@ async fn each_order_is_charged_once_without_its_caller_and_despite_a_crash() -> 
 #[tokio::test(start_paused = true)]
 async fn a_retried_or_refused_order_charges_nothing() -> rpcnet::Result<()> {
     let (cluster, cards) = (TestCluster::new(1), CardProvider::default());
+
+    // The handler starts again after each step, so an effect outside of a step would happen twice.
+    cluster.store().interrupt_after_each_step();
+
     let app = cluster.app("all").identity(WORKER).store(&cluster.store());
     let app = app.start(|settings| services::wire_with(settings, cards.clone())).await?;
     let orders = OrdersClient::new(app.client());

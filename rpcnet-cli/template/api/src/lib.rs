@@ -51,12 +51,7 @@ impl<E: Display> From<StepError<E>> for OrderError {
 pub trait Payment {
     /// Charges an amount once per request id. Returns `None` if the card is declined.
     #[rpc(on_unknown = "rerun")]
-    async fn charge(
-        &self,
-        ctx: Context,
-        request_id: Uuid,
-        cents: u64,
-    ) -> rpcnet::Result<Option<Receipt>>;
+    async fn charge(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<Option<Receipt>>;
 }
 
 /// The proof of a charge.

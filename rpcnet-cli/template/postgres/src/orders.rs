@@ -47,8 +47,7 @@ impl Orders for OrdersService {
 
         // RpcNet recognizes a repeat only from the same caller, and within the store's `window`.
         // The table recognizes each one.
-        let token =
-            ctx.run_step("token", async |_| rpcnet::Result::<_>::Ok(Uuid::new_v4())).await?;
+        let token = ctx.run_infallible_step("token", async |_| Uuid::new_v4()).await?;
         let claim = |_| self.claim(id, token, &item);
         if let Some(earlier) = ctx.run_step_within("claim", QUERY_TIMEOUT, claim).await? {
             return earlier.map_err(|error| ctx.final_error(error));
