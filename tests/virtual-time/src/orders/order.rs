@@ -116,8 +116,7 @@ impl Case {
             (Self::RenamedField, Version::New) => &["rebate"],
             (Self::AddedField, Version::Old) => &["catalog"],
             (Self::UnstableLoop, _) => &["reserve", "charge"],
-            (Self::CheckInBranch, _) => &["charge"],
-            (Self::NestedStep, _) => &["pay by card"],
+            (Self::CheckInBranch | Self::NestedStep, _) => &["charge"],
             _ => &[],
         }
     }
