@@ -28,7 +28,6 @@ mod method_limits;
 mod mistakes;
 #[cfg(unix)]
 mod open_files;
-mod orders;
 mod partitions;
 mod payments;
 mod platforms;

@@ -116,3 +116,85 @@ async fn a_new_backlog_of_steps_that_hang_does_not_delay_an_order_after_a_crash(
     tokio::time::sleep_until(killed_at + 15 * SECOND).await;
     shop.assert_books(&[BACKLOG + 1], 1);
 }
+
+/// Fails in its first run.
+async fn flaky_order(ctx: Context, cents: u64) -> Outcome {
+    let label = async |_| if ctx.is_rerun() { Ok(cents) } else { provider_is_down().await };
+    Ok(ctx.run_step("label", label).await?)
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_hundred_orders_whose_provider_hangs_do_not_delay_a_healthy_one() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, cents| async move {
+        if cents <= BACKLOG && ctx.is_rerun() {
+            return Ok(ctx.run_step("label", |_| std::future::pending::<Outcome>()).await?);
+        }
+        flaky_order(ctx, cents).await
+    })
+    .await;
+    shop.open_backlog().await;
+
+    // The backlog moves from the lane of recent failures to that of lasting ones.
+    for (id, pause) in [(ID, 5 * SECOND), (OTHER_ID, 11 * MINUTE)] {
+        sleep(pause).await;
+        CheckoutClient::new(shop.client.clone()).place(id, BACKLOG + 1).await.unwrap_err();
+
+        sleep(3 * SECOND).await;
+        assert_eq!(shop.store.open_requests(), BACKLOG as usize);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_backlog_grows_if_a_tenth_of_ten_slow_orders_per_second_fail_once() {
+    discard_other_logs();
+    let store = TestStore::new("checkout");
+    let checkout = local_checkout(store.clone(), |ctx, number| async move {
+        let label = async |_| {
+            sleep(30 * SECOND).await;
+            if number % 10 == 0 && !ctx.is_rerun() { provider_is_down().await } else { Ok(number) }
+        };
+        Ok(ctx.run_step("label", label).await?)
+    });
+
+    for number in 0..1800 {
+        let checkout = checkout.with(CallOptions::new().timeout(MINUTE));
+        tokio::spawn(async move { checkout.place(Uuid::from_u128(number.into()), number).await });
+        sleep(SECOND / 10).await;
+    }
+
+    // The last order that fails takes two runs, and the pause between them.
+    sleep(63 * SECOND).await;
+    assert_eq!(store.open_requests(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ten_thousand_orders_that_fail_for_ever_back_off_and_delay_no_other_one() {
+    const ORDERS: u64 = 10_000;
+
+    discard_other_logs();
+    let (store, runs) = (TestStore::new("checkout"), Arc::new(Mutex::new(0)));
+    let counter = Arc::clone(&runs);
+    let checkout = local_checkout(store.clone(), move |ctx, number| {
+        *counter.lock() += 1;
+        async move { if number < ORDERS { provider_is_down().await } else { flaky_order(ctx, number).await } }
+    });
+
+    for batch in 0..ORDERS / 500 {
+        let calls = (batch * 500..(batch + 1) * 500).map(|number| {
+            let checkout = checkout.clone();
+            async move { checkout.place(Uuid::from_u128(number.into()), number).await.unwrap_err() }
+        });
+        JoinSet::from_iter(calls).join_all().await;
+    }
+    sleep(2 * MINUTE).await;
+
+    // The pause between two runs is now from 45 to 60 s.
+    *runs.lock() = 0;
+    sleep(45 * SECOND).await;
+    assert!((1..=ORDERS).contains(&*runs.lock()), "{runs:?}");
+
+    checkout.place(Uuid::from_u128(ORDERS.into()), ORDERS).await.unwrap_err();
+    sleep(3 * SECOND).await;
+    assert_eq!(store.open_requests(), ORDERS as usize);
+}

@@ -243,3 +243,29 @@ async fn arguments_that_cannot_be_stored_are_refused_before_the_handler_runs() {
     request.request_id = Some(ID);
     assert_contains(channel.invoke(request).await.unwrap_err().to_string(), &["cannot decode the arguments"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_marked_retry_that_is_older_than_the_records_of_the_store_does_not_run() {
+    let mut shop = Shop::start().await;
+    shop.deploy(plain_order).await;
+
+    let as_retry = CallOptions::new().first_sent_at(Instant::now().into_std());
+    shop.place(5).await.unwrap();
+    sleep(SECOND).await;
+    shop.store.lose_records();
+    shop.deploy(plain_order).await;
+
+    let error = CheckoutClient::new(shop.client.clone()).with(as_retry).place(ID, 5).await.unwrap_err();
+    assert_eq!((error.reason(), shop.runs()), (Some(Reason::DedupWindowExceeded), 1), "{error}");
+    assert_eq!(shop.store.open_requests(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_store_refuses_a_new_order_and_finishes_a_paid_one() {
+    let shop = Shop::with_open_order().await;
+    shop.store.set_full(true);
+
+    let error = CheckoutClient::new(shop.client.clone()).place(OTHER_ID, 6).await.unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::Overloaded), Executed::No), "{error}");
+    shop.assert_finishes().await;
+}

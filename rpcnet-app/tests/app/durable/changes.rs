@@ -28,12 +28,9 @@ trait OldCheckout {
     async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
 }
 
-#[expect(deprecated, reason = "tests `step`")]
 impl OldCheckout for Tiers {
     async fn place(&self, ctx: Context, _: Uuid, cents: u64) -> Outcome {
-        ctx.step("charge", |id| self.charge(id, cents)).await.map_err(StepError::Failed)?;
-        ctx.step("ship", |id| self.ship(id)).await.map_err(StepError::Failed)?;
-        Ok(cents)
+        plain_order(ctx, self.clone(), cents).await
     }
 }
 
@@ -115,12 +112,13 @@ async fn an_order_waits_for_a_version_that_can_read_its_arguments() {
         }
     }
 
-    let mut shop = Shop::with_open_order().await;
+    let (mut shop, requests) = Shop::secured_with_open_order().await;
     shop.kill();
     shop.set_warehouse_down(false);
     shop.add_service(RenamedServer::new).await;
 
-    sleep(5 * MINUTE).await;
+    sleep(2 * MINUTE).await;
+    assert_contains(requests.show(ID).await.unwrap().unwrap().error.unwrap(), &["`cents`"]);
     shop.assert_books(&[5], 0);
 
     shop.deploy(plain_order).await;
@@ -133,8 +131,9 @@ async fn an_order_from_before_the_attribute_becomes_durable_with_its_next_retry(
     shop.set_warehouse_down(true);
     shop.add_service(OldCheckoutServer::new).await;
 
-    assert_eq!(shop.place(5).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    assert_contains(shop.place(5).await.unwrap_err(), &[r#"step "charge""#, "`#[rpc(durable)]`"]);
     assert_eq!(shop.store.open_requests(), 0);
+    shop.assert_books(&[], 0);
 
     shop.deploy(plain_order).await;
     shop.assert_continued(5).await;
@@ -143,28 +142,34 @@ async fn an_order_from_before_the_attribute_becomes_durable_with_its_next_retry(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_without_the_attribute_finishes_an_open_order_for_its_caller() {
+async fn a_worker_without_the_attribute_does_not_run_an_open_order() {
+    #[rpc_trait(name = "Checkout")]
+    trait WithoutSteps {
+        #[rpc(on_unknown = "rerun")]
+        async fn place(&self, request_id: Uuid, cents: u64) -> Result<u64, ShopError>;
+    }
+    impl WithoutSteps for Tiers {
+        async fn place(&self, request_id: Uuid, cents: u64) -> Outcome {
+            Ok(self.charge(request_id, cents).await.unwrap())
+        }
+    }
+
     let mut shop = Shop::with_open_order().await;
     shop.kill();
-    shop.add_service(OldCheckoutServer::new).await;
+    shop.add_service(WithoutStepsServer::new).await;
 
     sleep(10 * MINUTE).await;
-    shop.set_warehouse_down(false);
+    assert_ne!(shop.place(5).await.unwrap_err().executed(), Executed::No);
+    shop.assert_books(&[5], 0);
 
-    assert_eq!(shop.place(5).await.unwrap(), 5);
-    shop.assert_books(&[5], 1);
-    assert_eq!(shop.store.open_requests(), 0);
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "tests `step`")]
-async fn a_step_that_only_reads_opens_the_order() {
+async fn an_order_continues_after_a_crash_before_its_first_step() {
     let mut shop = Shop::start().await;
-    shop.deploy(|ctx, tiers, _| async move {
-        ctx.step("stock", |_| tiers.stock()).await.map_err(StepError::Failed)?;
-        std::future::pending().await
-    })
-    .await;
+    shop.deploy(|_, _, _| std::future::pending()).await;
     tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
 
     shop.deploy(plain_order).await;
@@ -177,7 +182,7 @@ async fn an_unanswered_step_is_not_repeated_after_its_method_has_got_an_optional
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unanswered_step_is_sent_with_its_first_arguments_although_the_new_one_has_a_value() {
+async fn an_unanswered_step_is_not_repeated_although_its_new_argument_has_a_value() {
     continue_unanswered_step(Some("gift")).await;
 }
 
@@ -282,22 +287,39 @@ async fn an_order_does_not_lose_an_argument_that_was_renamed_beside_a_new_one() 
     shop.assert_books(&[5], 0);
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_order_with_a_new_argument_waits_after_a_rollback() {
-    let mut shop = Shop::start().await;
+/// Returns a shop whose open order has an argument that its checkout has lost in a rollback.
+async fn shop_after_rollback() -> (Shop, Requests) {
+    let mut shop = Shop::secured().await;
     shop.set_warehouse_down(true);
     shop.add_service(NewCheckoutServer::new).await;
     NewCheckoutClient::new(shop.client.clone()).place(ID, 5, Some("ring twice".into())).await.unwrap_err();
 
-    shop.kill();
+    shop.deploy(plain_order).await;
     shop.set_warehouse_down(false);
-    shop.add_checkout(plain_order).await;
-    sleep(5 * MINUTE).await;
+    sleep(2 * MINUTE).await;
+
+    let requests = shop.requests_as(OPERATOR).await;
+    let order = requests.show(ID).await.unwrap().unwrap();
+    assert_contains(order.error.unwrap(), &["`note`", "deploy code that has it", "`--accept-dropped-field`"]);
     shop.assert_books(&[5], 0);
+    (shop, requests)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_with_a_new_argument_waits_after_a_rollback() {
+    let (mut shop, _) = shop_after_rollback().await;
 
     shop.kill();
     shop.add_service(NewCheckoutServer::new).await;
-    sleep(30 * MINUTE).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_can_accept_a_dropped_argument() {
+    let (shop, requests) = shop_after_rollback().await;
+
+    requests.accept_dropped_field(ID).await.unwrap();
+    shop.assert_finished_within(2 * SECOND).await;
     shop.assert_books(&[5], 1);
 }
 

@@ -15,15 +15,6 @@ async fn provider_declines() -> Outcome {
     Err(ShopError::Declined)
 }
 
-impl Shop {
-    async fn assert_declined(&self, cents: u64) {
-        for _ in 0..2 {
-            assert!(matches!(self.place(cents).await, Err(CallError::App(ShopError::Declined))));
-        }
-        assert_eq!(self.store.open_requests(), 0);
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_marked_error_is_the_result() {
     let mut shop = Shop::start().await;
@@ -46,27 +37,33 @@ async fn a_forgotten_mark_shows_in_the_first_declined_order_and_a_deployment_men
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_before_the_first_step_needs_no_mark() {
+async fn an_error_before_the_first_step_also_needs_the_mark() {
     let mut shop = Shop::start().await;
     shop.deploy(|_, _, _| provider_declines()).await;
+    assert_contains(shop.assert_continued(5).await, &["Declined", "`Context::final_error`"]);
 
+    shop.deploy(|ctx, _, _| async move { Err(ctx.final_error(ShopError::Declined)) }).await;
+    shop.assert_finished_within(MINUTE).await;
     shop.assert_declined(5).await;
-    assert_eq!(shop.runs(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_error_of_a_provider_can_be_marked_also_after_a_rollback() {
+async fn the_refusal_of_a_provider_ends_the_order_only_from_inside_ok() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, _, _| async move {
-        let Err(StepError::Failed(declined)) = ctx.run_step("charge", |_| provider_declines()).await else {
-            panic!()
-        };
-        Err(ctx.final_error(ctx.not_executed(declined)))
+        let charged = ctx.run_step("charge", |_| provider_declines()).await;
+        charged.map_err(|_| ctx.final_error(ShopError::Declined))
     })
     .await;
+    assert_contains(shop.assert_continued(5).await, &[r#"step "charge""#, "inside `Ok`"]);
 
+    shop.deploy(|ctx, _, _| async move {
+        let charged = ctx.run_infallible_step("charge", |_| provider_declines()).await?;
+        charged.map_err(|declined| ctx.final_error(ctx.not_executed(declined)))
+    })
+    .await;
+    shop.assert_finished_within(MINUTE).await;
     shop.assert_declined(5).await;
-    assert_eq!(shop.runs(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -144,9 +141,9 @@ async fn the_mark_of_another_type_does_not_match_a_variant_for_unknown_errors() 
 
     #[rpc_trait]
     trait Labels {
-        #[rpc(keyed, on_unknown = "rerun")]
-        async fn buy(&self, ctx: Context) -> Result<u64, Open> {
-            ctx.run_step("label", |_| provider_declines()).await.unwrap_err();
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid) -> Result<u64, Open> {
+            let _ = request_id;
             let _ = ctx.final_error("Refused");
             Err(Open::Unknown)
         }
@@ -154,7 +151,10 @@ async fn the_mark_of_another_type_does_not_match_a_variant_for_unknown_errors() 
     impl Labels for () {}
 
     discard_other_logs();
-    assert_eq!(LabelsClient::in_process(()).buy().await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    assert_eq!(
+        LabelsClient::in_process(()).buy(ID).await.unwrap_err().reason(),
+        Some(Reason::StepIncomplete)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,13 +171,14 @@ async fn the_mark_applies_only_to_its_own_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_mark_also_works_for_an_untyped_error_of_a_method_that_is_not_durable() {
+async fn the_mark_also_works_for_an_untyped_error() {
     #[rpc_trait]
     trait Labels {
-        #[rpc(keyed, on_unknown = "rerun")]
-        async fn buy(&self, ctx: Context, is_final: bool) -> rpcnet::Result<u64> {
-            let error = ctx.run_step("label", |_| provider_declines()).await.unwrap_err();
-            Err(if is_final { ctx.final_error(error.into()) } else { error.into() })
+        #[rpc(durable)]
+        async fn buy(&self, ctx: Context, request_id: Uuid, is_final: bool) -> rpcnet::Result<u64> {
+            let _ = request_id;
+            let error = AppError::msg("declined");
+            Err(if is_final { ctx.final_error(error) } else { error })
         }
     }
     impl Labels for () {}
@@ -185,8 +186,8 @@ async fn the_mark_also_works_for_an_untyped_error_of_a_method_that_is_not_durabl
     discard_other_logs();
     let labels = LabelsClient::in_process(());
 
-    assert!(matches!(labels.buy(true).await, Err(CallError::App(_))));
-    assert_eq!(labels.buy(false).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    assert!(matches!(labels.buy(ID, true).await, Err(CallError::App(_))));
+    assert_eq!(labels.buy(OTHER_ID, false).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,29 +196,25 @@ async fn the_mark_finds_an_error_with_a_set_although_its_order_changes() {
 
     #[rpc_trait]
     trait Stock {
-        #[rpc(keyed, on_unknown = "rerun")]
-        async fn reserve(&self, ctx: Context) -> Result<u64, Missing> {
-            ctx.run_step("reserve", |_| provider_declines()).await.unwrap_err();
+        #[rpc(durable)]
+        async fn reserve(&self, ctx: Context, request_id: Uuid) -> Result<u64, Missing> {
+            let _ = request_id;
             Err(ctx.final_error(Missing::from_iter(0..50)))
         }
     }
     impl Stock for () {}
 
     discard_other_logs();
-    let result = StockClient::in_process(()).reserve().await;
+    let result = StockClient::in_process(()).reserve(ID).await;
     assert!(matches!(result, Err(CallError::App(_))), "{result:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_can_follow_the_error_of_a_keyed_method() {
+async fn a_refund_can_follow_the_error_that_run_call_has_stored() {
     let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, cents| async move {
         ctx.run_step("deposit", |id| tiers.charge(id, cents)).await?;
-        let Err(StepError::Failed(CallError::App(declined))) =
-            ctx.run_step("rest", |id| tiers.charge(id, DECLINED)).await
-        else {
-            panic!()
-        };
+        let declined = ctx.run_call("rest", |id| tiers.charge(id, DECLINED)).await?.unwrap_err();
         let declined = ctx.final_error(declined);
         ctx.run_step("refund", |id| tiers.refund(id)).await?;
         Err(declined)

@@ -2,18 +2,29 @@
 
 mod backlog;
 mod callers;
+mod calls;
+mod changed_steps;
 mod changes;
+mod commits;
+mod costs;
 mod errors;
 mod gateways;
+mod limits;
 mod operator;
 mod outages;
+mod parallel;
 mod steps;
 mod visibility;
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::{Code, Reason, Service, prelude::*, transport::BoxFuture};
+use rpcnet::{
+    Code, Reason, Service,
+    prelude::*,
+    requests::{Obstacle, RequestsClient, StepState},
+    transport::BoxFuture,
+};
 use rpcnet_app::{AppBuilder, testkit::*};
 use rpcnet_cluster::ResilientClient;
 use serde::{Deserialize, Serialize};
@@ -22,6 +33,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::{Warnings, assert_contains, discard_other_logs};
 
 const ID: Uuid = Uuid::from_u128(7);
+const OTHER_ID: Uuid = Uuid::from_u128(8);
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -56,6 +68,10 @@ trait Backend {
     #[rpc(on_unknown = "rerun")]
     async fn ship(&self, ctx: Context, request_id: Uuid) -> Result<(), ShopError>;
     async fn refund(&self, request_id: Uuid) -> Result<(), ShopError>;
+    #[rpc(keyed, on_unknown = "rerun")]
+    async fn tip(&self, cents: u64) -> Result<u64, ShopError>;
+    #[rpc(read)]
+    async fn check_express(&self) -> Result<(), ShopError>;
     #[rpc(read)]
     async fn stock(&self, ctx: Context) -> Result<u64, ShopError>;
 }
@@ -93,6 +109,14 @@ impl Backend for Services {
         Ok(())
     }
 
+    async fn tip(&self, cents: u64) -> Outcome {
+        self.charge(ID, cents).await
+    }
+
+    async fn check_express(&self) -> Result<(), ShopError> {
+        if self.0.lock().is_warehouse_down { Err(ShopError::Declined) } else { Ok(()) }
+    }
+
     async fn stock(&self, ctx: Context) -> Outcome {
         if self.0.lock().is_warehouse_down {
             return Err(ctx.not_executed(ShopError::Unavailable("the warehouse is down".into())));
@@ -123,6 +147,10 @@ async fn plain_order(ctx: Context, tiers: Tiers, cents: u64) -> Outcome {
     Ok(charged)
 }
 
+async fn provider_is_down() -> Outcome {
+    Err(ShopError::Unavailable("the provider is down".into()))
+}
+
 struct Shop {
     cluster: TestCluster,
     services: Services,
@@ -131,6 +159,8 @@ struct Shop {
     checkouts: Vec<TestApp>,
     client: ResilientClient,
     backend: TestApp,
+    /// The identity of the next checkout.
+    identity: Option<&'static str>,
 }
 
 impl Shop {
@@ -148,7 +178,15 @@ impl Shop {
         store.set_window(5 * MINUTE);
         cluster.store().set_window(5 * MINUTE);
 
-        Self { cluster, services, store, checkouts: Vec::new(), client: web.client(), backend }
+        Self {
+            cluster,
+            services,
+            store,
+            checkouts: Vec::new(),
+            client: web.client(),
+            backend,
+            identity: None,
+        }
     }
 
     /// Starts a shop whose warehouse is down, and places an order that stays open.
@@ -193,7 +231,10 @@ impl Shop {
     }
 
     async fn add_service<S: Service>(&mut self, service: impl FnOnce(Tiers) -> S + Send + 'static) {
-        let checkout = start_app(self.next_checkout(), service).await;
+        let checkout = match self.identity {
+            Some(identity) => start_as(identity, self.next_checkout(), service).await,
+            None => start_app(self.next_checkout(), service).await,
+        };
         self.checkouts.push(checkout);
         self.cluster.converged().await;
     }
@@ -225,6 +266,33 @@ impl Shop {
         assert_eq!(error.reason(), Some(Reason::StepIncomplete), "{error}");
         assert_contains(error.to_string(), &["the workers continue this request"]);
         assert_eq!(self.store.open_requests(), 1);
+        error.to_string()
+    }
+
+    /// Places the order, and leaves after its charge.
+    async fn place_and_leave(&self) {
+        tokio::time::timeout(SECOND / 2, self.place(5)).await.unwrap_err();
+        self.assert_books(&[5], 0);
+    }
+
+    async fn assert_declined(&self, cents: u64) {
+        for _ in 0..2 {
+            assert!(matches!(self.place(cents).await, Err(CallError::App(ShopError::Declined))));
+        }
+        assert_eq!(self.store.open_requests(), 0);
+    }
+
+    /// Lets the workers run the order of 5 cents, and checks that it then needs other code or an operator. Returns its error.
+    async fn assert_waits(&self, parts: &[&str]) -> String {
+        sleep(2 * MINUTE).await;
+        let error = self.place(5).await.unwrap_err();
+
+        assert_contains(&error, parts);
+        assert_eq!(
+            (error.code(), self.store.open_requests()),
+            (Some(Code::FailedPrecondition), 1),
+            "{error}"
+        );
         error.to_string()
     }
 
@@ -261,4 +329,102 @@ async fn start_app<S: Service>(
         rpcnet::Result::<_>::Ok(app.service(service))
     };
     app.start(|settings| Box::pin(wire(settings))).await.unwrap()
+}
+
+const OPERATOR: &str = "spiffe://shop/ops";
+const MONITOR: &str = "spiffe://shop/monitor";
+const CUSTOMER: &str = "spiffe://shop/web";
+const WORKER: &str = "spiffe://shop/worker";
+const REPLICA: &str = "spiffe://shop/replica";
+
+type Requests = RequestsClient<ResilientClient>;
+
+/// A shop whose apps have identities.
+impl Shop {
+    async fn secured() -> Self {
+        discard_other_logs();
+        let (cluster, services) = (TestCluster::new(1), Services::default());
+
+        let service = BackendServer::new(services.clone());
+        let backend = start_secured(cluster.app("backend").store(&cluster.store()), |_| service).await;
+        let web =
+            cluster.app("web").identity(CUSTOMER).start(|settings| Box::pin(settings.join())).await.unwrap();
+
+        let store = TestStore::new("checkout");
+        Self {
+            cluster,
+            services,
+            store,
+            checkouts: Vec::new(),
+            client: web.client(),
+            backend,
+            identity: Some(WORKER),
+        }
+    }
+
+    /// Starts a shop whose order of 5 cents waits for the warehouse.
+    async fn secured_with_open_order() -> (Self, Requests) {
+        let mut shop = Self::secured().await;
+        shop.set_warehouse_down(true);
+        shop.deploy(plain_order).await;
+        shop.assert_continued(5).await;
+
+        let requests = shop.requests_as(OPERATOR).await;
+        (shop, requests)
+    }
+
+    async fn client_as(&self, identity: &str) -> ResilientClient {
+        let label = identity.rsplit('/').next().unwrap();
+        let app = self
+            .cluster
+            .app(label)
+            .identity(identity)
+            .start(|settings| Box::pin(settings.join()))
+            .await
+            .unwrap();
+        self.cluster.converged().await;
+        app.client()
+    }
+
+    async fn requests_as(&self, identity: &str) -> Requests {
+        RequestsClient::new(self.client_as(identity).await, "Checkout")
+    }
+}
+
+async fn start_secured<S: Service>(
+    app: TestAppBuilder,
+    service: impl FnOnce(Tiers) -> S + Send + 'static,
+) -> TestApp {
+    start_as(WORKER, app, service).await
+}
+
+async fn start_as<S: Service>(
+    identity: &str,
+    app: TestAppBuilder,
+    service: impl FnOnce(Tiers) -> S + Send + 'static,
+) -> TestApp {
+    let wire = |settings: AppBuilder| async move {
+        let app = settings.with_server(|server| server.allow_steps([WORKER, REPLICA])).bind().await?;
+        let service = service(BackendClient::new(app.client()));
+
+        let app = app.service(service).allow("*", ["spiffe://shop/*"]);
+        rpcnet::Result::<_>::Ok(
+            app.allow("rpcnet/*", [OPERATOR, MONITOR]).allow("rpcnet/change_request", [OPERATOR]),
+        )
+    };
+    app.identity(identity).start(|settings| Box::pin(wire(settings))).await.unwrap()
+}
+
+/// Returns the client of a checkout in this process, for tests in which the gossip of a cluster would take most of the time.
+fn local_checkout<F>(
+    store: impl rpcnet::store::RecordStore,
+    handler: impl Fn(Context, u64) -> F + Send + Sync + 'static,
+) -> CheckoutClient<rpcnet::InProcessChannel>
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let script = Script(Box::new(move |ctx, cents| Box::pin(handler(ctx, cents))));
+    CheckoutClient::new(
+        Server::builder().service(CheckoutServer::new(script)).store(store).in_process().unwrap(),
+    )
 }

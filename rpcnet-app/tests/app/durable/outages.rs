@@ -12,14 +12,6 @@ async fn slow_order(ctx: Context, tiers: Tiers, cents: u64) -> Outcome {
     Ok(cents)
 }
 
-impl Shop {
-    /// Places the order, and leaves after its charge.
-    async fn place_and_leave(&self) {
-        tokio::time::timeout(SECOND / 2, self.place(5)).await.unwrap_err();
-        self.assert_books(&[5], 0);
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn another_worker_ships_within_15_s_after_the_caller_has_left_and_its_worker_was_killed() {
     let mut shop = Shop::start().await;
@@ -205,21 +197,41 @@ async fn a_gated_worker_continues_an_order_only_with_the_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_waits_for_a_run_without_a_caller() {
-    let mut shop = Shop::with_open_order().await;
-    shop.set_warehouse_down(false);
+async fn a_drain_moves_a_run_without_a_caller_after_its_current_step() {
+    let order = |ctx: Context, tiers: Tiers, cents| async move {
+        ctx.run_infallible_step("render", |_| sleep(10 * SECOND)).await?;
+        plain_order(ctx, tiers, cents).await
+    };
+    let mut shop = Shop::start().await;
+    shop.deploy(order).await;
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+
+    let report = shop.checkouts[0].drain().await.unwrap();
+    assert_eq!((report.calls_aborted, shop.store.open_requests()), (0, 1));
+    shop.assert_books(&[], 0);
+
+    // The time suffices neither for the first step nor for the expiry of a claim.
+    shop.add_checkout(order).await;
+    shop.assert_finished_within(2 * SECOND).await;
+    shop.assert_books(&[5], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_finishes_a_run_whose_caller_waits() {
+    let mut shop = Shop::start().await;
     shop.deploy(|ctx, tiers, cents| async move {
-        sleep(15 * SECOND).await;
+        ctx.run_infallible_step("render", |_| sleep(8 * SECOND)).await?;
         plain_order(ctx, tiers, cents).await
     })
     .await;
-    while shop.runs() < 2 {
+
+    let drain = async {
         sleep(SECOND).await;
-    }
+        shop.checkouts[0].drain().await.unwrap()
+    };
+    let (result, report) = tokio::join!(shop.place(5), drain);
 
-    let report = shop.checkouts[1].drain().await.unwrap();
-
-    assert_eq!((report.calls_aborted, shop.store.open_requests()), (0, 0));
+    assert_eq!((result.unwrap(), report.calls_aborted, shop.runs()), (5, 0, 1));
     shop.assert_books(&[5], 1);
 }
 
@@ -261,7 +273,7 @@ async fn a_worker_that_has_lost_its_claim_starts_no_step() {
     shop.deploy(order(Duration::ZERO, false)).await;
     shop.assert_continued(5).await;
 
-    // This worker reads the journal, and is then cut off.
+    // This worker reads the steps, and is then cut off.
     shop.deploy(order(MINUTE, true)).await;
     while shop.runs() < 2 {
         sleep(SECOND).await;
@@ -282,10 +294,9 @@ async fn the_caller_gets_no_final_error_that_the_store_has_not_recorded() {
     shop.deploy(move |ctx, tiers, cents| {
         let (store, is_first) = (store.clone(), services.0.lock().runs.len() == 1);
         async move {
-            let check = |_| async move { if is_first { Err(ShopError::Declined) } else { Ok(()) } };
-            if let Err(StepError::Failed(declined)) = ctx.run_step("check", check).await {
+            if is_first {
                 store.stop();
-                return Err(ctx.final_error(declined));
+                return Err(ctx.final_error(ShopError::Declined));
             }
             plain_order(ctx, tiers, cents).await
         }
@@ -315,5 +326,92 @@ async fn a_step_that_is_first_sent_while_its_service_has_no_store_outlasts_the_w
     sleep(3 * MINUTE).await;
     backend_store.start();
 
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_runs_again_with_its_id_after_a_crash_between_its_end_and_its_write() {
+    let mut shop = Shop::start().await;
+    let store = shop.store.clone();
+    shop.deploy(move |ctx, tiers, cents| {
+        let store = store.clone();
+        async move {
+            ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+            store.stop();
+            ctx.run_step("ship", |id| tiers.ship(id)).await?;
+            Ok(cents)
+        }
+    })
+    .await;
+    shop.place_and_leave().await;
+
+    shop.kill();
+    shop.store.start();
+    shop.deploy(|ctx, tiers, cents| async move {
+        // The result shows that the function has run again.
+        let charged = ctx.run_step("charge", async |id| tiers.charge(id, cents).await.and(Ok(9))).await?;
+        ctx.run_step("ship", |id| tiers.ship(id)).await?;
+        Ok(charged)
+    })
+    .await;
+
+    shop.assert_finishes().await;
+    assert_eq!(shop.place(5).await.unwrap(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_has_lost_its_fence_is_cancelled_and_its_step_is_dropped() {
+    let mut shop = Shop::start().await;
+    let (contexts, mut started) = tokio::sync::mpsc::unbounded_channel();
+    shop.deploy(move |ctx, _, cents| {
+        let contexts = contexts.clone();
+        async move {
+            let render = async |_| {
+                let (_held, dropped) = tokio::sync::oneshot::channel::<()>();
+                contexts.send((ctx.clone(), dropped)).unwrap();
+                sleep(4 * MINUTE).await;
+            };
+            ctx.run_infallible_step("render", render).await?;
+            Ok(cents)
+        }
+    })
+    .await;
+    shop.add_checkout(|_, _, _| provider_is_down()).await;
+    shop.checkouts[1].node().set_not_ready("it must not get the first call");
+    sleep(5 * SECOND).await;
+
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+    let (context, dropped) = started.recv().await.unwrap();
+    assert!(!context.is_cancelled());
+
+    shop.checkouts[1].node().set_ready();
+    shop.checkouts[0].pause();
+    while shop.runs() < 2 {
+        sleep(SECOND).await;
+    }
+    shop.checkouts[0].resume();
+
+    tokio::time::timeout(5 * SECOND, dropped).await.unwrap().unwrap_err();
+    assert!(context.is_cancelled());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_stores_a_value_between_its_crashes_needs_no_operator() {
+    let mut shop = Shop::start().await;
+    let order = |steps: u32| {
+        move |ctx: Context, tiers, cents| async move {
+            for step in 0..steps {
+                ctx.run_infallible_step(&format!("item {step}"), async |_| ()).await?;
+            }
+            if steps <= 12 { std::future::pending().await } else { plain_order(ctx, tiers, cents).await }
+        }
+    };
+    shop.deploy(order(1)).await;
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+
+    for steps in 2..=13 {
+        shop.deploy(order(steps)).await;
+        sleep(15 * SECOND).await;
+    }
     shop.assert_finishes().await;
 }

@@ -178,3 +178,58 @@ async fn the_first_call_of_a_keyed_method_without_rerun_warns() {
     let lines = warnings.lines_with("does not run again");
     assert!(lines.len() == 1 && lines[0].contains("Backend/refund"), "{lines:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_run_gets_the_first_value_of_an_infallible_step() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, _| async move {
+        ctx.run_infallible_step("draw", async |_| 1).await?;
+        std::future::pending().await
+    })
+    .await;
+
+    // No further step follows, so the value needs a write of its own.
+    tokio::time::timeout(SECOND / 10, shop.place(5)).await.unwrap_err();
+    shop.deploy(|ctx, _, _| async move { Ok(ctx.run_infallible_step("draw", async |_| 2).await?) }).await;
+
+    shop.assert_finished_within(MINUTE).await;
+    assert_eq!(shop.place(5).await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruptions_replay_a_handler_after_each_step_within_one_call() {
+    let mut shop = Shop::start().await;
+    shop.store.interrupt_after_each_step();
+    shop.deploy(plain_order).await;
+
+    assert_eq!((shop.place(5).await.unwrap(), shop.runs()), (5, 3));
+    shop.assert_books(&[5], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruptions_show_a_handler_that_cannot_be_replayed_in_its_first_call() {
+    let mut shop = Shop::start().await;
+    shop.store.interrupt_after_each_step();
+    shop.deploy(|ctx, tiers, cents| async move {
+        let name = format!("charge {}", Uuid::new_v4());
+        Ok(ctx.run_step(&name, |id| tiers.charge(id, cents)).await?)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "charge "#, "is new", "stable order"]);
+    shop.assert_books(&[5], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruptions_show_an_effect_outside_of_a_step() {
+    let mut shop = Shop::start().await;
+    shop.store.interrupt_after_each_step();
+    shop.deploy(|ctx, tiers, cents| async move {
+        tiers.tip(1).await.unwrap();
+        Ok(ctx.run_step("charge", |id| tiers.charge(id, cents)).await?)
+    })
+    .await;
+
+    shop.place(5).await.unwrap();
+    shop.assert_books(&[1, 5, 1], 0);
+}

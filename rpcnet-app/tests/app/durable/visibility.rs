@@ -35,9 +35,8 @@ async fn the_metrics_have_the_number_and_the_oldest_age_also_while_the_store_is_
     sleep(2 * MINUTE).await;
     CheckoutClient::new(shop.client.clone()).place(Uuid::from_u128(8), 5).await.unwrap_err();
 
-    let [open, oldest, stuck, unfinished] =
-        shop.metrics([OPEN, OLDEST, STUCK, "rpc_unfinished_runs_total"]).await;
-    assert_eq!((open, oldest / 60, stuck, unfinished), (2, 2, 0, 0));
+    let [open, oldest, stuck] = shop.metrics([OPEN, OLDEST, STUCK]).await;
+    assert_eq!((open, oldest / 60, stuck), (2, 2, 0));
 
     shop.store.stop();
     sleep(2 * MINUTE).await;

@@ -65,7 +65,7 @@ trait Vault {
 
     async fn forward(&self, token: String) -> rpcnet::Result<()>;
 
-    #[rpc(on_unknown = "rerun")]
+    #[rpc(durable)]
     async fn rotate(&self, ctx: Context, request_id: Uuid, token: String) -> rpcnet::Result<()>;
 }
 
@@ -75,10 +75,9 @@ impl Vault for ResilientClient {
         Ok(())
     }
 
-    #[expect(deprecated, reason = "tests `step`")]
     async fn rotate(&self, ctx: Context, _: Uuid, token: String) -> rpcnet::Result<()> {
         let vault = VaultClient::new(self.clone());
-        Ok(ctx.step("read", |_| vault.read(token.clone())).await?)
+        Ok(ctx.run_step("read", |_| vault.read(token.clone())).await?)
     }
 }
 

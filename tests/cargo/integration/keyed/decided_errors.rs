@@ -386,8 +386,8 @@ async fn a_step_does_not_store_an_outage_that_its_method_passes_on() {
         async move { Ok(ctx.run_step("order", |id| inner.rerun(id)).await?) }
     });
 
-    assert_eq!(outer.client.rerun(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
-    outer.client.rerun(ID).await.unwrap();
+    assert_eq!(outer.client.durable(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    outer.client.durable(ID).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -402,8 +402,8 @@ async fn a_step_does_not_store_an_error_that_its_method_has_not_recorded() {
         async move { Ok(ctx.run_step("order", |id| inner.rerun(id)).await?) }
     });
 
-    assert_eq!(outer.client.rerun(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
-    outer.client.rerun(ID).await.unwrap();
+    assert_eq!(outer.client.durable(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    outer.client.durable(ID).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -437,13 +437,108 @@ async fn a_durable_method_records_only_a_marked_app_error_before_its_first_step(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rerun_method_does_not_record_an_outage_after_its_step() {
-    let shop = TestShop::new(|ctx, bank| async move {
-        ctx.run_step("charge", |id| bank.charge(id, 0)).await?;
-        if ctx.is_rerun() { Ok(()) } else { Err("the database is away".into()) }
+async fn a_step_of_a_method_without_durable_fails_before_its_function_and_no_result_is_recorded() {
+    let shop = TestShop::new(|ctx, _| async move {
+        let step = ctx.run_infallible_step::<(), _>("charge", async |_| panic!("the function runs"));
+        step.await.unwrap_err();
+        Ok(())
     });
 
-    assert_eq!(shop.client.rerun(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+    for runs in 1..=2 {
+        let error = shop.client.rerun(ID).await.unwrap_err();
+        assert!(error.to_string().contains("`#[rpc(durable)]`"), "{error}");
+        assert_eq!((error.code(), shop.runs()), (Some(Code::FailedPrecondition), runs));
+    }
+
+    let error = shop.client.place(ID).await.unwrap_err();
+    assert!(error.to_string().contains("`#[rpc(durable)]`"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_error_that_is_marked_as_not_executed_is_not_recorded() {
+    let cluster = TestCluster::new(1);
+    let node = cluster.node("bank").serve(|server| server.service(PaymentServer::new(Bank(1)))).start().await;
+    let of_cluster = PaymentClient::new(AnyChannel::new(ResilientClient::new(node.registry())));
+
+    for bank in [payments(), of_cluster] {
+        let shop = TestShop::new(move |ctx, _| {
+            let bank = bank.clone();
+            async move { Ok(bank.refuse().await.map_err(|error| ctx.not_executed_if_rejected(error))?) }
+        });
+
+        for runs in 1..=2 {
+            assert_eq!(shop.client.place(ID).await.unwrap_err().to_string(), "the ledger is away");
+            assert_eq!(shop.runs(), runs);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_of_one_nested_call_does_not_apply_to_the_error_of_another() {
+    let shop = TestShop::new(|ctx, bank| async move {
+        let (declined, _) = tokio::join!(bank.decline(), bank.refuse());
+        Ok(declined.map_err(|error| ctx.not_executed_if_rejected(error))?)
+    });
+
+    for _ in 0..2 {
+        shop.client.place(ID).await.unwrap_err();
+    }
+    assert_eq!(shop.runs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_in_buffer_unordered_starts_no_new_step_and_the_next_run_finishes_each_item_once() {
+    use futures_util::{StreamExt, stream};
+
+    let (sent, labels) = tokio::sync::watch::channel(Vec::new());
+    let shop = TestShop::new(move |ctx, _| {
+        let sent = sent.clone();
+        let buy_label = move |item: u32| {
+            let (ctx, sent) = (ctx.clone(), sent.clone());
+            async move {
+                let buy = async |_| {
+                    sleep((item + 1) * SECOND).await;
+                    if item == 0 && !ctx.is_rerun() {
+                        return sold_out();
+                    }
+                    sent.send_modify(|labels| labels.push(item));
+                    Ok(())
+                };
+                ctx.run_step(&format!("label {item}"), buy).await
+            }
+        };
+
+        async move {
+            let results: Vec<_> = stream::iter(0..4).map(buy_label).buffer_unordered(2).collect().await;
+            Ok(results.into_iter().collect::<Result<(), _>>()?)
+        }
+    });
+
+    let error = shop.client.durable(ID).await.unwrap_err();
+    assert!(error.to_string().contains(r#"step "label 0""#), "{error}");
+    assert_eq!(*labels.borrow(), [1]);
+
+    shop.client.durable(ID).await.unwrap();
+    assert_eq!((&labels.borrow()[..], shop.runs()), (&[1, 0, 2, 3][..], 2));
+}
+
+/// Any rare option is an allocation.
+#[tokio::test(start_paused = true)]
+async fn a_nested_call_outside_of_a_step_gets_no_options() {
+    #[derive(Clone)]
+    struct WithoutOptions;
+
+    impl rpcnet::CallInvoker for WithoutOptions {
+        async fn invoke(&self, request: rpcnet::Request) -> Result<rpcnet::Response, Status> {
+            assert_eq!(request.options, CallOptions::new());
+            Err(Status::new(Reason::Overloaded, Executed::No, ""))
+        }
+    }
+
+    let shop = TestShop::new(|_, _| async {
+        PaymentClient::new(WithoutOptions).decline().await.unwrap_err();
+        Ok(())
+    });
     shop.client.rerun(ID).await.unwrap();
 }
 

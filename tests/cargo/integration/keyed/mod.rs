@@ -3,6 +3,5 @@
 mod decided_errors;
 mod retries;
 pub(crate) mod shared_store;
-mod steps;
 mod store_errors;
 mod tasks;

@@ -17,7 +17,7 @@ use rpcnet::{
 };
 use rpcnet_cluster::testkit::TestStore;
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::SharedNames;
 
@@ -240,48 +240,6 @@ async fn the_bincode_of_other_values_does_not_match_the_record_of_an_earlier_rel
     let other = New { tip: None, fee: Some(5), count: 2, items: vec![] };
     let result = deployment.orders(deployment.server()).place(ID, other).await;
     assert_eq!(result.map_err(|error| error.reason()), REUSED);
-}
-
-#[rpc_trait]
-trait Signup {
-    #[rpc(on_unknown = "rerun")]
-    async fn register(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<u32>;
-}
-
-struct Welcome {
-    mail: InProcessChannel,
-    is_upgraded: bool,
-}
-
-#[expect(deprecated, reason = "tests `step`")]
-impl Signup for Welcome {
-    async fn register(&self, ctx: Context, _: Uuid) -> rpcnet::Result<u32> {
-        if self.is_upgraded {
-            let mail = NewMailClient::new(self.mail.clone());
-            return Ok(ctx.step("greet", |id| mail.greet(id, "Ann".into(), None, 2)).await?);
-        }
-
-        // The timeout drops the step before its response arrives.
-        let mail = OldMailClient::new(self.mail.clone());
-        let step = ctx.step("greet", |id| mail.greet(id, "Ann".into(), 2));
-        Ok(timeout(SECOND / 2, step).await.map_err(|_| "no response")??)
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_unanswered_step_gets_its_result_after_an_optional_argument_was_added() {
-    let deployment = Deployment::new();
-    let signup = |mail, is_upgraded| {
-        let service = SignupServer::new(Welcome { mail, is_upgraded });
-        SignupClient::new(deployment.server().service(service).in_process().unwrap())
-    };
-
-    let old = signup(deployment.old_mail(deployment.server()), false);
-    assert_eq!(old.register(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
-    sleep(2 * SECOND).await;
-
-    let new = signup(deployment.new_mail(deployment.server()), true);
-    assert_eq!(new.register(ID).await.unwrap(), 1);
 }
 
 /// Returns whether the check warns of retries. It must accept the change.

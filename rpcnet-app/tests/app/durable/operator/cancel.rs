@@ -61,7 +61,7 @@ async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_beyond_the_windo
 #[tokio::test(start_paused = true)]
 async fn a_running_order_starts_no_further_step_and_its_caller_learns_why() {
     let mut shop = Shop::secured().await;
-    shop.deploy_secured(|ctx, tiers, cents| async move {
+    shop.deploy(|ctx, tiers, cents| async move {
         ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
         sleep(2 * SECOND).await;
         ctx.run_step("ship", |id| tiers.ship(id)).await?;
@@ -80,47 +80,37 @@ async fn a_running_order_starts_no_further_step_and_its_caller_learns_why() {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "tests `step`")]
 async fn a_rerun_does_not_send_an_unanswered_call_after_the_cancel() {
-    for is_deprecated_step in [false, true] {
-        let mut shop = Shop::secured().await;
-        let handler = move |ctx: Context, tiers: Tiers, cents| async move {
-            let charge = |id| tiers.charge(id, cents);
-            match is_deprecated_step {
-                true => Ok(ctx.step("charge", charge).await.map_err(StepError::Failed)?),
-                false => Ok(ctx.run_step("charge", charge).await?),
-            }
-        };
-        shop.deploy_secured(handler).await;
+    let mut shop = Shop::secured().await;
+    shop.deploy(plain_order).await;
 
-        // The worker stops while the bank waits for its store, which then fails.
-        shop.cluster.store().set_latency(2 * SECOND);
-        tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
-        shop.kill();
-        shop.cluster.store().stop();
-        sleep(10 * SECOND).await;
-        shop.cluster.store().start();
-        shop.cluster.store().set_latency(Duration::ZERO);
+    // The worker stops while the bank waits for its store, which then fails.
+    shop.cluster.store().set_latency(2 * SECOND);
+    tokio::time::timeout(SECOND, shop.place(5)).await.unwrap_err();
+    shop.kill();
+    shop.cluster.store().stop();
+    sleep(10 * SECOND).await;
+    shop.cluster.store().start();
+    shop.cluster.store().set_latency(Duration::ZERO);
 
-        let requests = shop.requests_as(OPERATOR).await;
-        shop.deploy_secured(move |ctx, tiers, cents| async move {
-            sleep(MINUTE).await;
-            handler(ctx, tiers, cents).await
-        })
-        .await;
-        sleep(10 * SECOND).await;
+    let requests = shop.requests_as(OPERATOR).await;
+    shop.deploy(move |ctx, tiers, cents| async move {
+        sleep(MINUTE).await;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+    sleep(10 * SECOND).await;
 
-        assert_eq!(shop.runs(), 2);
-        assert_eq!(steps_of(&requests.cancel(ID).await.unwrap()), [("charge", StepState::Unanswered)]);
-        sleep(2 * MINUTE).await;
-        shop.assert_books(&[], 0);
-    }
+    assert_eq!(shop.runs(), 2);
+    assert_eq!(steps_of(&requests.cancel(ID).await.unwrap()), [("charge", StepState::Unanswered)]);
+    sleep(2 * MINUTE).await;
+    shop.assert_books(&[], 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_step_that_runs_during_the_cancel_is_listed() {
     let mut shop = Shop::secured().await;
-    shop.deploy_secured(|ctx, _, cents| async move {
+    shop.deploy(|ctx, _, cents| async move {
         let print = |_| async move {
             sleep(2 * SECOND).await;
             Outcome::Ok(cents)
@@ -138,7 +128,7 @@ async fn a_step_that_runs_during_the_cancel_is_listed() {
 #[tokio::test(start_paused = true)]
 async fn the_caller_gets_no_success_after_a_cancel_that_follows_the_last_step() {
     let mut shop = Shop::secured().await;
-    shop.deploy_secured(|ctx, tiers, cents| async move {
+    shop.deploy(|ctx, tiers, cents| async move {
         let charged = plain_order(ctx, tiers, cents).await;
         sleep(2 * SECOND).await;
         charged
@@ -179,7 +169,7 @@ async fn shop_with_child() -> (Shop, TestApp, ResilientClient) {
     let child = start_secured(shop.cluster.app("fulfilment").store(&shop.store), FulfilmentServer::new).await;
 
     let fulfilment = FulfilmentClient::new(child.client());
-    shop.deploy_secured(move |ctx, _, cents| {
+    shop.deploy(move |ctx, _, cents| {
         let fulfilment = fulfilment.clone();
         async move { Ok(ctx.run_step("fulfil", |id| fulfilment.fulfil(id, cents)).await?) }
     })

@@ -27,7 +27,7 @@ async fn show_has_the_caller_the_arguments_the_age_the_steps_the_last_error_and_
 #[tokio::test(start_paused = true)]
 async fn the_error_for_an_operator_does_not_advise_a_retry_of_the_call() {
     let mut shop = Shop::secured().await;
-    shop.deploy_secured(|ctx, _, _| async move {
+    shop.deploy(|ctx, _, _| async move {
         Ok(ctx.run_step_within("label", SECOND, |_| std::future::pending::<Outcome>()).await?)
     })
     .await;
@@ -180,4 +180,37 @@ async fn the_operator_of_staging_does_not_see_the_orders_of_production() {
 
     assert_eq!(requests.list(&filter(|_| {})).await.unwrap().requests, []);
     assert_fails(requests.cancel(ID).await, Code::NotFound, "is not open");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_step_keeps_its_sources() {
+    #[derive(Debug)]
+    struct LabelError(std::io::Error);
+
+    impl Display for LabelError {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("cannot buy a label")
+        }
+    }
+
+    impl std::error::Error for LabelError {
+        fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+            Some(&self.0)
+        }
+    }
+
+    let mut shop = Shop::secured().await;
+    shop.deploy(|ctx, _, _| async move {
+        let error = AppError::from(LabelError(std::io::Error::other("connection refused")));
+        Ok(ctx.run_step("label", |_| async { Err(error) }).await?)
+    })
+    .await;
+
+    let warnings = Warnings::capture();
+    shop.assert_continued(5).await;
+
+    let order = shop.requests_as(OPERATOR).await.show(ID).await.unwrap().unwrap();
+    for text in [order.error.unwrap(), warnings.text()] {
+        assert_contains(text, &["cannot buy a label", "connection refused"]);
+    }
 }

@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_retry_continues_at_once_as_the_original_caller_and_does_not_charge_again() {
     let (mut shop, requests) = Shop::secured_with_open_order().await;
-    shop.deploy_secured(|ctx, tiers, cents| async move {
+    shop.deploy(|ctx, tiers, cents| async move {
         assert_eq!(ctx.identity().unwrap().as_str(), CUSTOMER);
         plain_order(ctx, tiers, cents).await
     })
@@ -28,7 +28,7 @@ async fn a_retry_continues_at_once_as_the_original_caller_and_does_not_charge_ag
 #[tokio::test(start_paused = true)]
 async fn a_retry_releases_a_held_order() {
     let mut shop = Shop::secured().await;
-    shop.deploy_secured(|ctx, tiers, cents| async move {
+    shop.deploy(|ctx, tiers, cents| async move {
         ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
         ctx.run_step("invoice", |_| async { Ok::<_, ShopError>("x".repeat(5 << 20)) }).await?;
         Ok(cents)
@@ -36,7 +36,7 @@ async fn a_retry_releases_a_held_order() {
     .await;
     shop.place(5).await.unwrap_err();
 
-    shop.deploy_secured(plain_order).await;
+    shop.deploy(plain_order).await;
     let requests = shop.requests_as(OPERATOR).await;
     sleep(2 * MINUTE).await;
     assert_eq!(state_of(&requests).await, RequestState::Held);
@@ -84,7 +84,7 @@ impl RefusedOrder {
         let bank_app = start_secured(app, |_| BankServer::new(service)).await;
 
         let bank = BankClient::new(bank_app.client());
-        shop.deploy_secured(move |ctx, tiers, cents| {
+        shop.deploy(move |ctx, tiers, cents| {
             let bank = bank.clone();
             async move {
                 ctx.run_step("charge", |id| bank.pay(id, cents)).await?;

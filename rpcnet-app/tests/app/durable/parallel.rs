@@ -1,0 +1,200 @@
+//! Steps in parallel branches, and the steps that a handler nests, repeats or drops.
+
+use tokio::{task::JoinSet, time::timeout};
+
+use super::*;
+
+/// Runs a query of a second before its step, so that each rerun reaches that step late.
+async fn shipping_branch(ctx: Context, tiers: Tiers) -> Outcome {
+    sleep(SECOND).await;
+    ctx.run_step("ship", |id| tiers.ship(id)).await?;
+    Ok(0)
+}
+
+/// Its second step is due after the other branch has failed.
+async fn payment_branch(ctx: Context, tiers: Tiers) -> Outcome {
+    ctx.run_infallible_step("invoice", |_| sleep(8 * SECOND)).await?;
+    Ok(ctx.run_step("charge", |id| tiers.charge(id, 5)).await?)
+}
+
+impl Shop {
+    async fn assert_new_step_waits_for_the_next_run(&self) {
+        self.set_warehouse_down(true);
+        assert_contains(self.assert_continued(5).await, &[r#"step "ship""#]);
+        self.assert_books(&[], 0);
+
+        self.assert_finishes().await;
+        assert_eq!(self.runs(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_step_in_join_starts_in_the_run_after_the_failure_of_another_branch() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, _| async move {
+        let (charged, shipped) =
+            tokio::join!(payment_branch(ctx.clone(), tiers.clone()), shipping_branch(ctx, tiers));
+        shipped.and(charged)
+    })
+    .await;
+
+    shop.assert_new_step_waits_for_the_next_run().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_step_in_a_join_set_starts_in_the_run_after_the_failure_of_another_task() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, _| async move {
+        let mut branches = JoinSet::new();
+        branches.spawn(payment_branch(ctx.clone(), tiers.clone()));
+        branches.spawn(shipping_branch(ctx, tiers));
+        branches.join_all().await.into_iter().sum()
+    })
+    .await;
+
+    shop.assert_new_step_waits_for_the_next_run().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_in_one_branch_of_join_does_not_end_a_paid_order_as_declined() {
+    let order = |is_sold_out: bool| {
+        move |ctx: Context, tiers: Tiers, cents| async move {
+            let pay = async {
+                if is_sold_out {
+                    return Err(ctx.final_error(ShopError::Declined));
+                }
+                Ok(ctx.run_step("charge", |id| tiers.charge(id, cents)).await?)
+            };
+            let (charged, shipped) = tokio::join!(biased; pay, ctx.run_step("ship", |id| tiers.ship(id)));
+            shipped?;
+            charged
+        }
+    };
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(order(false)).await;
+    shop.assert_continued(5).await;
+
+    shop.deploy(order(true)).await;
+    shop.set_warehouse_down(false);
+    shop.assert_waits(&[r#"step "charge" was begun"#]).await;
+
+    shop.deploy(order(false)).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_try_join_drops_after_a_refusal_is_named_and_join_ends_the_order() {
+    let mut shop = Shop::start().await;
+    let order = |awaits_each: bool| {
+        move |ctx: Context, tiers: Tiers, _| async move {
+            let charge = async {
+                let charged = ctx.run_step("charge", |id| tiers.charge(id, DECLINED)).await;
+                charged.map_err(|_| ctx.final_error(ShopError::Declined))
+            };
+            let render = async { Ok(ctx.run_infallible_step("invoice", |_| sleep(SECOND)).await?) };
+
+            if awaits_each {
+                return tokio::join!(charge, render).0;
+            }
+            Ok(tokio::try_join!(charge, render)?.0)
+        }
+    };
+    shop.deploy(order(false)).await;
+    shop.assert_continued(5).await;
+    shop.assert_waits(&[r#"step "invoice" was dropped"#, "use `join!`"]).await;
+
+    shop.deploy(order(true)).await;
+    shop.assert_finished_within(MINUTE + 5 * SECOND).await;
+    shop.assert_declined(5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_fallback_follows_a_step_that_a_timeout_has_dropped() {
+    let mut shop = Shop::start().await;
+    shop.cluster.store().set_latency(SECOND);
+    shop.deploy(|ctx, tiers, cents| async move {
+        let charge = ctx.run_step("charge", |id| tiers.charge(id, cents));
+        match timeout(SECOND / 2, charge).await {
+            Ok(charged) => charged?,
+            Err(_) => ctx.run_step("other card", |id| tiers.charge(id, 6)).await?,
+        };
+        ctx.run_step("ship", |id| tiers.ship(id)).await?;
+        Ok(cents)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "charge" was dropped"#]);
+    shop.cluster.store().set_latency(Duration::ZERO);
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_is_not_polled_blocks_no_other_one() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        let mut fee = Box::pin(ctx.run_step("fee", |id| tiers.charge(id, 1)));
+        timeout(Duration::ZERO, &mut fee).await.unwrap_err();
+
+        plain_order(ctx.clone(), tiers.clone(), cents).await?;
+        Ok(fee.await?)
+    })
+    .await;
+
+    shop.place(5).await.unwrap();
+    shop.assert_books(&[5, 1], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_does_not_end_while_a_task_runs_its_step() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, _, cents| async move {
+        tokio::spawn(async move { ctx.run_infallible_step("mail", |_| sleep(MINUTE)).await });
+        sleep(SECOND).await;
+        Ok(cents)
+    })
+    .await;
+    assert_contains(shop.assert_continued(5).await, &[r#"step "mail" still runs"#, "await each step"]);
+
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_infallible_step("mail", |_| sleep(SECOND)).await?;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_inside_a_step_is_named_and_the_order_finishes_with_one_after_the_other() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        Ok(ctx.run_step("order", |_| plain_order(ctx.clone(), tiers, cents)).await?)
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "charge" runs inside another step"#]);
+    shop.assert_books(&[], 0);
+
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_infallible_step("order", async |_| ()).await?;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_is_used_twice_is_named() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop.assert_waits(&[r#"step "charge" is used twice"#]).await;
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
