@@ -1,4 +1,4 @@
-//! The shop whose apps are replaced one by one while orders are open.
+//! The shop whose apps are replaced one by one while orders are open. Its checkout has no steps, and makes keyed calls.
 //!
 //! Each *phase* replaces half of the workers. The deployment then finishes orders of each earlier phase, opens orders for each later
 //! one, and repeats finished ones.
@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::{
+    app::ledger::Hold,
     apps::{Apps, CHECKOUTS, CURRENT, WEB},
     history::History,
 };
@@ -69,7 +70,7 @@ struct HeldOrder {
     due_phase: usize,
     /// The checkout that gets its retries. The other one has opened it.
     checkout: &'static str,
-    /// Whether it is also retried in the phases before, so that both versions write to its log.
+    /// Whether it is also retried in the phases before, so that both versions repeat its calls.
     is_retried_early: bool,
 }
 
@@ -99,7 +100,7 @@ impl AppDeployment<'_> {
         for HeldOrder { id, due_phase, .. } in &self.held_orders {
             let history = histories.get(id).ok_or_else(|| format!("order {id} has not run"))?;
             let (expected, is_correct) = if *due_phase > phase {
-                ("open", history.is_open())
+                ("open", history.is_open_at(Hold::Shipping))
             } else {
                 ("finished", history.is_finished())
             };
@@ -116,7 +117,7 @@ impl AppDeployment<'_> {
         let mut calls = Vec::new();
         for order in &self.held_orders {
             if order.due_phase == phase {
-                fs::remove_file(self.apps.ledger.hold_file(order.id))?;
+                fs::remove_file(self.apps.ledger.hold_file(order.id, Hold::Shipping))?;
             }
             if order.due_phase <= phase || order.is_retried_early {
                 calls.push((order.id, order.checkout));
@@ -133,7 +134,7 @@ impl AppDeployment<'_> {
         for due_phase in phase + 1..=LAST_PHASE {
             for (opened_at, checkout, is_retried_early) in [(first, second, true), (second, first, false)] {
                 let id = Uuid::new_v4();
-                fs::write(self.apps.ledger.hold_file(id), "")?;
+                fs::write(self.apps.ledger.hold_file(id, Hold::Shipping), "")?;
 
                 self.held_orders.push(HeldOrder { id, due_phase, checkout, is_retried_early });
                 calls.push((id, opened_at));

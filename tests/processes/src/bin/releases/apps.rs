@@ -12,7 +12,7 @@ use crate::{
     history::History,
 };
 
-/// The version with the current code, and a checkout whose callers retry.
+/// The version with the current code, and without steps.
 pub(crate) const CURRENT: &str = "current";
 
 pub(crate) const WEB: &str = "web";

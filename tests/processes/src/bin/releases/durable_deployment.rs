@@ -1,4 +1,4 @@
-//! Shops with a durable checkout, whose other apps run a release. All use the same tables of PostgreSQL.
+//! Shops with durable methods, which start on a release and end on the current code. Their apps share the tables of PostgreSQL.
 //!
 //! Each shop ends in the same way: the web tier stops, and the workers must finish the open orders without a caller.
 
@@ -15,23 +15,26 @@ use rpcnet_postgres::test_server::TestPostgres;
 use uuid::Uuid;
 
 use crate::{
-    app::DURABLE,
-    apps::{Apps, CHECKOUTS, WEB},
+    app::{DURABLE, JOURNAL, ledger::Hold},
+    apps::{Apps, CHECKOUTS, CURRENT, WEB},
     history::History,
 };
 
 /// No claim expires, also on a busy machine. A runner that finds a valid claim waits for one lease, so it is not longer.
 const STORE_SETTINGS: &str = "lease=10s&timeout=30s";
 
-/// Twice the longest pause between two runs of an order.
+/// The time in which the workers reach each state, also on a busy machine.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// The number of orders that one checkout opens at once.
-const BATCH: usize = 3;
+/// Ends the pauses between the runs of open requests, which grow to a minute. A request that waits for an operator keeps waiting.
+const END_PAUSES: &str = "UPDATE rpcnet.requests SET run_at = now() WHERE id IN (\
+    SELECT id FROM rpcnet.requests WHERE run_at BETWEEN now() + '2 s' AND now() + '2 min' FOR UPDATE SKIP LOCKED)";
 
-/// Upgrades a durable checkout and rolls it back. Each version must finish the open orders of the other.
-pub(crate) fn roll_forward_and_back(release: &str, released_program: &Path) -> Result<()> {
-    run_shop(release, released_program, "roll", "1h", |shop| shop.roll_forward_and_back())
+const PAYMENTS: [&str; 2] = ["payment-1", "payment-2"];
+
+/// Upgrades a durable checkout, rolls it back, and upgrades it again. The release must not run an order after the current code.
+pub(crate) fn roll_forward_back_and_forward(release: &str, released_program: &Path) -> Result<()> {
+    run_shop(release, released_program, "roll", "1h", |shop| shop.roll_forward_back_and_forward())
 }
 
 /// Stops all workers of checkout, until workers of the release have removed each record that is not pinned.
@@ -39,9 +42,14 @@ pub(crate) fn outlast_the_window(release: &str, released_program: &Path) -> Resu
     run_shop(release, released_program, "downtime", "3s", |shop| shop.outlast_the_window())
 }
 
-/// Makes checkout durable on one worker, rolls it back, and then upgrades both workers.
+/// Upgrades a checkout that has steps without `durable`, and adds the attribute. The next retry of an order converts its journal.
 pub(crate) fn gain_the_attribute(release: &str, released_program: &Path) -> Result<()> {
     run_shop(release, released_program, "attribute", "1h", |shop| shop.gain_the_attribute())
+}
+
+/// Makes the payment of the release's templates durable on that release, and then upgrades it. The provider must get the same keys.
+pub(crate) fn upgrade_the_template(release: &str, released_program: &Path) -> Result<()> {
+    run_shop(release, released_program, "template", "1h", |shop| shop.upgrade_the_template())
 }
 
 fn run_shop(
@@ -55,10 +63,9 @@ fn run_shop(
     let url = format!("{}&window={window}&may_lose_writes=true&{STORE_SETTINGS}", postgres.url());
 
     let mut apps = Apps::new(release, released_program, &url)?;
-    apps.start("payment-1", release)?;
     apps.start("shipping-1", release)?;
 
-    let mut shop = Shop { release, postgres: &postgres, apps, held_orders: Vec::new() };
+    let mut shop = Shop { release, postgres: &postgres, apps };
     let summary = scenario(&mut shop).map_err(|error| format!("durable {name} with {release}: {error}"))?;
 
     println!("summary: release={release} durable={name} {summary}");
@@ -69,197 +76,264 @@ struct Shop<'a> {
     release: &'a str,
     postgres: &'a TestPostgres,
     apps: Apps<'a>,
-    /// The orders that shipping refuses, from the oldest on.
-    held_orders: Vec<Uuid>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct HeldOrder {
+    id: Uuid,
+    hold: Hold,
 }
 
 impl Shop<'_> {
-    fn roll_forward_and_back(&mut self) -> Result<String> {
-        let (released, [first, second]) = (&format!("{DURABLE}-{}", self.release), CHECKOUTS);
+    fn roll_forward_back_and_forward(&mut self) -> Result<String> {
+        let (released, [first, second]) = (&self.on_release(DURABLE), CHECKOUTS);
+        self.apps.start(PAYMENTS[0], self.release)?;
         self.apps.start(first, released)?;
         self.apps.start(WEB, self.release)?;
-        self.open_orders(first)?;
+        let upgraded = self.open_orders(first, &Hold::ALL)?;
+        let converted = self.open_orders(first, &Hold::ALL)?;
 
         // Workers that do not follow the upgrade page stall the rollout, and the old one keeps serving.
         self.apps.check_refusal(second, DURABLE, "", "RPCNET_CLUSTER=NAME")?;
         self.apps.check_refusal(second, DURABLE, "shop", "the cluster \"rpcnet\" has opened it last")?;
 
+        // The first rollout. A call in doubt can now be repeated at either version of payment.
         self.apps.start(second, DURABLE)?;
-        self.open_orders(second)?;
+        self.apps.start(PAYMENTS[1], CURRENT)?;
+        let stored = self.open_orders(second, &Hold::ALL)?;
         self.apps.stop(first)?;
+        self.finish(&upgraded)?;
+        self.wait_for_runs(&converted, DURABLE)?;
 
-        let upgraded = Vec::from_iter(self.held_orders.drain(..BATCH));
-        for order in &upgraded {
-            fs::remove_file(self.apps.ledger.hold_file(*order))?;
-        }
-        self.wait_until(&format!("(SELECT count(*) FROM rpcnet.open_requests) = {BATCH}"))?;
-
+        // The rollback. The release finishes its own orders, while those of the current code are due and have no hold.
         self.apps.start(first, released)?;
         self.apps.stop(second)?;
+        let waiting = [converted.as_slice(), &stored].concat();
+        let rolled_back = self.open_orders(first, &Hold::ALL)?;
+        let upgraded_later = self.open_orders(first, &Hold::ALL)?;
+
+        self.retry(&waiting, first)?;
+        self.end_holds(&waiting)?;
+        self.postgres
+            .sql(&format!("UPDATE rpcnet.requests SET run_at = now() WHERE {}", is_one_of(&waiting)));
+        self.finish(&rolled_back)?;
+        self.check_open(&waiting)?;
+
+        // The second rollout.
+        self.apps.start(second, DURABLE)?;
+        self.apps.stop(first)?;
         self.apps.stop(WEB)?;
-        self.check_open()?;
-        self.end_holds()?;
+        self.finish(&upgraded_later)?;
 
-        let rolled_back = self.held_orders.clone();
-        self.held_orders.extend(&upgraded);
-        let histories = self.finish_without_caller()?;
+        let from_release = [upgraded, converted, upgraded_later].concat();
+        let histories = self.close(&[from_release.as_slice(), &stored, &rolled_back].concat(), second)?;
+        check_versions(&histories, &from_release, &[released, DURABLE])?;
+        check_versions(&histories, &stored, &[DURABLE])?;
+        check_versions(&histories, &rolled_back, &[released])?;
 
-        for (orders, versions) in [(upgraded, [released, DURABLE]), (rolled_back, [DURABLE, released])] {
-            for history in orders.iter().map(|order| &histories[order]) {
-                if [history.versions().next(), history.versions().last()] != versions.map(Some) {
-                    return Err(format!("an order must pass through {versions:?}: {history:?}").into());
-                }
-            }
-        }
-        Ok(format!("orders={} open_at_upgrade={BATCH} open_at_rollback={BATCH}", histories.len()))
+        let (orders, upgraded, waited) = (histories.len(), from_release.len(), waiting.len());
+        Ok(format!("orders={orders} open_at_upgrades={upgraded} waited_during_rollback={waited}"))
     }
 
     fn outlast_the_window(&mut self) -> Result<String> {
-        let [checkout, _] = CHECKOUTS;
-        self.apps.start(checkout, DURABLE)?;
+        // A call in doubt would need an operator, because payment forgets it.
+        const HOLDS: [Hold; 2] = [Hold::Mail, Hold::Shipping];
+
+        let (released, [first, second]) = (&self.on_release(DURABLE), CHECKOUTS);
+        self.apps.start(PAYMENTS[0], self.release)?;
+        self.apps.start(first, DURABLE)?;
         self.apps.start(WEB, self.release)?;
-        self.open_orders(checkout)?;
+        let stored = self.open_orders(first, &HOLDS)?;
 
+        self.apps.start(second, released)?;
+        self.apps.stop(first)?;
+        let from_release = self.open_orders(second, &HOLDS)?;
         self.apps.stop(WEB)?;
-        self.apps.stop(checkout)?;
-        self.check_open()?;
+        self.apps.stop(second)?;
 
-        // This includes payment's records of the charges, so only the journals have them now.
-        self.wait_until(
+        // This includes payment's records of the charges, so only the steps have them now.
+        self.wait_for_sql(
             "NOT EXISTS (SELECT FROM rpcnet.records WHERE state <> 'journal' AND check_at < now() + '1h') \
              AND (SELECT forgotten FROM rpcnet.record_store) > (SELECT max(opened_at) FROM rpcnet.open_requests)",
         )?;
 
-        self.end_holds()?;
-        self.apps.start(checkout, DURABLE)?;
-        let histories = self.finish_without_caller()?;
-        Ok(format!("orders={} open_during_downtime={}", histories.len(), self.held_orders.len()))
+        let orders = [stored.as_slice(), &from_release].concat();
+        self.check_open(&orders)?;
+        self.apps.start(first, DURABLE)?;
+        self.finish(&orders)?;
+
+        let histories = self.close(&orders, first)?;
+        check_versions(&histories, &stored, &[DURABLE])?;
+        check_versions(&histories, &from_release, &[released, DURABLE])?;
+        Ok(format!("orders={} open_during_downtime={}", histories.len(), orders.len()))
     }
 
     fn gain_the_attribute(&mut self) -> Result<String> {
-        let (release, [first, second]) = (self.release, CHECKOUTS);
-        for label in [first, second, WEB] {
-            self.apps.start(label, release)?;
-        }
-        self.open_orders(first)?;
+        let (released, [first, second]) = (&self.on_release(JOURNAL), CHECKOUTS);
+        self.apps.start(PAYMENTS[0], self.release)?;
+        self.apps.start(first, released)?;
+        self.apps.start(WEB, self.release)?;
+        let mut orders = self.open_orders(first, &Hold::ALL)?;
 
-        self.replace(first, DURABLE)?;
-        self.serve_together(first, second)?;
+        self.apps.start(second, DURABLE)?;
+        orders.extend(self.open_orders(first, &Hold::ALL)?);
 
-        // Without a durable worker, only a retry finishes an order.
-        self.replace(first, release)?;
-        self.open_orders(first)?;
-        self.retry_and_finish_one(first)?;
+        // Only the caller has the arguments of these orders. After its retry, the release must not run them.
+        self.retry(&orders, second)?;
+        self.retry(&orders, first)?;
 
-        self.replace(second, DURABLE)?;
-        self.serve_together(second, first)?;
-        self.replace(first, DURABLE)?;
-
+        self.apps.stop(first)?;
         self.apps.stop(WEB)?;
-        self.check_open()?;
-        self.end_holds()?;
-        let histories = self.finish_without_caller()?;
+        self.finish(&orders)?;
 
-        let held = self.held_orders.iter().map(|order| &histories[order]);
-        let rewritten = held.filter(|history| self.has_returned_to_durable(history)).count();
-        let summary = format!(
-            "orders={} open_at_end={} rewritten={rewritten}",
-            histories.len(),
-            self.held_orders.len()
-        );
+        let histories = self.close(&orders, second)?;
+        check_versions(&histories, &orders, &[released, DURABLE])?;
+        Ok(format!("orders={} converted_journals={}", histories.len(), orders.len()))
+    }
 
-        if rewritten == 0 {
-            return Err(format!("the release must run open orders of the durable checkout: {summary}").into());
+    fn upgrade_the_template(&mut self) -> Result<String> {
+        const HOLDS: [Hold; 3] = [Hold::Charge; 3];
+
+        let (released, [first, second]) = (&self.on_release(DURABLE), CHECKOUTS);
+        self.apps.start(PAYMENTS[0], &self.on_release(JOURNAL))?;
+        self.apps.start(first, released)?;
+        self.apps.start(WEB, self.release)?;
+        let mut orders = self.open_orders(first, &HOLDS)?;
+
+        // The upgrade step. The next run of each order makes its charge a durable request.
+        self.apps.start(PAYMENTS[1], released)?;
+        self.apps.stop(PAYMENTS[0])?;
+        orders.extend(self.open_orders(first, &HOLDS)?);
+
+        let open_charges = "FROM rpcnet.open_requests WHERE method = 'Payment/charge' AND failures > 0";
+        self.wait_for_sql(&format!("count(*) = {} {open_charges}", orders.len()))?;
+
+        self.apps.start(PAYMENTS[0], DURABLE)?;
+        self.apps.stop(PAYMENTS[1])?;
+        self.apps.start(second, DURABLE)?;
+        self.apps.stop(first)?;
+        self.apps.stop(WEB)?;
+        self.check_open(&orders)?;
+        self.finish(&orders)?;
+
+        let histories = self.close(&orders, second)?;
+        check_versions(&histories, &orders, &[released, DURABLE])?;
+        Ok(format!("orders={} open_charges={}", histories.len(), orders.len()))
+    }
+
+    /// Returns the version that runs this variant of a service on the release.
+    fn on_release(&self, variant: &str) -> String {
+        format!("{variant}-{}", self.release)
+    }
+
+    /// Opens one order per hold.
+    fn open_orders(&mut self, checkout: &str, holds: &[Hold]) -> Result<Vec<HeldOrder>> {
+        let orders = Vec::from_iter(holds.iter().map(|&hold| HeldOrder { id: Uuid::new_v4(), hold }));
+        for order in &orders {
+            fs::write(self.apps.ledger.hold_file(order.id, order.hold), "")?;
         }
-        Ok(summary)
+
+        self.retry(&orders, checkout)?;
+        Ok(orders)
     }
 
-    fn replace(&mut self, checkout: &'static str, version: &str) -> Result<()> {
-        self.apps.stop(checkout)?;
-        self.apps.start(checkout, version)
+    /// Places the orders at `checkout`, and returns an error unless they are open afterwards.
+    fn retry(&mut self, orders: &[HeldOrder], checkout: &str) -> Result<()> {
+        self.place(orders, checkout)?;
+        self.check_open(orders)
     }
 
-    /// Opens orders at both checkouts, and lets each of them run the orders of the other.
-    fn serve_together(&mut self, durable: &str, released: &str) -> Result<()> {
-        self.open_orders(durable)?;
-        self.open_orders(released)?;
+    fn place(&mut self, orders: &[HeldOrder], checkout: &str) -> Result<()> {
+        self.apps.call(&Vec::from_iter(orders.iter().map(|order| (order.id, checkout))))
+    }
 
-        // An order of the release becomes durable with its next retry. The retry of a durable one would wait for its next run.
+    fn check_open(&self, orders: &[HeldOrder]) -> Result<()> {
         let histories = History::read_all(&self.apps.ledger)?;
-        let is_durable = |order: &&Uuid| histories[order].versions().any(|version| version == DURABLE);
-        let retries = self.held_orders.iter().filter(|order| !is_durable(order));
-        self.apps.call(&Vec::from_iter(retries.map(|order| (*order, durable))))?;
 
-        self.retry_and_finish_one(released)
-    }
-
-    fn open_orders(&mut self, checkout: &str) -> Result<()> {
-        let orders = [(); BATCH].map(|()| Uuid::new_v4());
         for order in orders {
-            fs::write(self.apps.ledger.hold_file(order), "")?;
-        }
-
-        self.held_orders.extend(orders);
-        self.apps.call(&orders.map(|order| (order, checkout)))?;
-        self.check_open()
-    }
-
-    /// Retries all open orders at a checkout of the release, which writes to their journals. Shipping accepts the oldest one.
-    fn retry_and_finish_one(&mut self, checkout: &str) -> Result<()> {
-        let calls = Vec::from_iter(self.held_orders.iter().map(|order| (*order, checkout)));
-        fs::remove_file(self.apps.ledger.hold_file(self.held_orders.remove(0)))?;
-
-        self.apps.call(&calls)?;
-        self.check_open()
-    }
-
-    fn check_open(&self) -> Result<()> {
-        let histories = History::read_all(&self.apps.ledger)?;
-
-        match self.held_orders.iter().find(|order| !histories.get(order).is_some_and(History::is_open)) {
-            Some(order) => Err(format!("order {order} must be open: {:?}", histories.get(order)).into()),
-            None => Ok(()),
-        }
-    }
-
-    fn end_holds(&self) -> Result<()> {
-        for order in &self.held_orders {
-            fs::remove_file(self.apps.ledger.hold_file(*order))?;
+            let history = histories.get(&order.id);
+            if !history.is_some_and(|history| history.is_open_at(order.hold)) {
+                return Err(format!("{order:?} must be open: {history:?}").into());
+            }
         }
         Ok(())
     }
 
-    /// Waits until the workers have finished the orders, fetches their results, and stops the shop. Returns the history of each order.
-    fn finish_without_caller(&mut self) -> Result<BTreeMap<Uuid, History>> {
-        self.wait_until("NOT EXISTS (TABLE rpcnet.requests)")?;
+    fn end_holds(&self, orders: &[HeldOrder]) -> Result<()> {
+        for order in orders {
+            fs::remove_file(self.apps.ledger.hold_file(order.id, order.hold))?;
+        }
+        Ok(())
+    }
+
+    /// Ends the holds, and waits until the workers have finished the orders without a caller.
+    fn finish(&self, orders: &[HeldOrder]) -> Result<()> {
+        self.end_holds(orders)?;
+        self.wait_for_sql(&format!("count(*) = 0 FROM rpcnet.open_requests WHERE {}", is_one_of(orders)))
+    }
+
+    /// Waits until no request is open, fetches the results of `orders`, and stops the shop. Returns the history of each order.
+    fn close(&mut self, orders: &[HeldOrder], checkout: &str) -> Result<BTreeMap<Uuid, History>> {
+        self.wait_for_sql("NOT EXISTS (TABLE rpcnet.open_requests)")?;
 
         let histories = History::read_all(&self.apps.ledger)?;
-        if let Some(order) = self.held_orders.iter().find(|order| histories[order].is_open()) {
-            return Err(format!("no worker has finished order {order}: {:?}", histories[order]).into());
+        if let Some(order) = orders.iter().find(|order| !histories[&order.id].is_shipped()) {
+            return Err(format!("no worker has finished {order:?}: {:?}", histories[&order.id]).into());
         }
 
         self.apps.start(WEB, self.release)?;
-        self.apps.call(&Vec::from_iter(self.held_orders.iter().map(|order| (*order, CHECKOUTS[0]))))?;
+        self.place(orders, checkout)?;
         self.apps.stop_all()?;
         self.apps.finished_orders()
     }
 
-    /// Returns whether the release has run the order between two runs of the durable checkout.
-    fn has_returned_to_durable(&self, history: &History) -> bool {
-        let mut versions = history.versions();
-        [DURABLE, self.release, DURABLE].into_iter().all(|next| versions.any(|version| version == next))
+    fn wait_for_runs(&self, orders: &[HeldOrder], version: &str) -> Result<()> {
+        self.wait_until(&format!("{version} has run {orders:?}"), || {
+            let histories = History::read_all(&self.apps.ledger)?;
+            Ok(orders.iter().all(|order| histories[&order.id].versions().any(|other| other == version)))
+        })
     }
 
-    fn wait_until(&self, condition: &str) -> Result<()> {
+    fn wait_for_sql(&self, condition: &str) -> Result<()> {
+        self.wait_until(condition, || Ok(self.postgres.sql(&format!("SELECT {condition}")) == "t"))
+    }
+
+    fn wait_until(&self, condition: &str, is_true: impl Fn() -> Result<bool>) -> Result<()> {
         let deadline = Instant::now() + WAIT_MAX;
 
-        while self.postgres.sql(&format!("SELECT {condition}")) != "t" {
+        while !is_true()? {
             if Instant::now() > deadline {
-                let open = self.postgres.sql("SELECT request_id, step, error FROM rpcnet.open_requests");
-                return Err(format!("never true: {condition}; the open orders are:\n{open}").into());
+                let open =
+                    self.postgres.sql("SELECT method, request_id, step, error FROM rpcnet.open_requests");
+                return Err(format!("never true: {condition}; the open requests are:\n{open}").into());
             }
-            thread::sleep(Duration::from_millis(250));
+
+            self.postgres.sql(END_PAUSES);
+            thread::sleep(Duration::from_millis(500));
         }
         Ok(())
     }
+}
+
+/// Returns the SQL condition for the requests of these orders.
+fn is_one_of(orders: &[HeldOrder]) -> String {
+    let ids = Vec::from_iter(orders.iter().map(|order| format!("'{}'", order.id)));
+    format!("request_id IN ({})", ids.join(", "))
+}
+
+/// Returns an error unless these versions have run each order, in this sequence.
+fn check_versions(
+    histories: &BTreeMap<Uuid, History>,
+    orders: &[HeldOrder],
+    expected: &[&str],
+) -> Result<()> {
+    for order in orders {
+        let mut versions = Vec::from_iter(histories[&order.id].versions());
+        versions.dedup();
+
+        if versions != expected {
+            return Err(format!("{order:?} must pass through {expected:?}, not {versions:?}").into());
+        }
+    }
+    Ok(())
 }

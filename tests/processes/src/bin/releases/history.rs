@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs};
 use rpcnet::Result;
 use uuid::Uuid;
 
-use crate::app::ledger::{Event, Ledger};
+use crate::app::ledger::{Event, Hold, Ledger};
 
 #[derive(Debug, Default)]
 pub(crate) struct History(Vec<Event>);
@@ -24,9 +24,13 @@ impl History {
         Ok(histories)
     }
 
-    /// Returns whether the order has one charge, no parcel and no failed call.
-    pub(crate) fn is_open(&self) -> bool {
-        self.has_one_mail() && matches!(self.calls()[..], [Event::Charged(_)])
+    /// Returns whether the order has each effect before `hold` once, no later one, and no failed call.
+    pub(crate) fn is_open_at(&self, hold: Hold) -> bool {
+        self.mails() == usize::from(hold == Hold::Shipping) && matches!(self.calls()[..], [Event::Charged(_)])
+    }
+
+    pub(crate) fn is_shipped(&self) -> bool {
+        self.0.iter().any(|event| matches!(event, Event::Shipped(_)))
     }
 
     /// Returns whether the order has one charge and one parcel, and each call since has returned them without running the handler.
@@ -37,7 +41,7 @@ impl History {
 
         let expected = Event::Confirmed { charge, parcel };
         let ends_with_results = self.0.iter().rev().take(results.len()).all(|event| *event == expected);
-        !results.is_empty() && ends_with_results && self.has_one_mail()
+        !results.is_empty() && ends_with_results && self.mails() == 1
     }
 
     /// Returns the version of checkout in each run.
@@ -48,8 +52,8 @@ impl History {
         })
     }
 
-    fn has_one_mail(&self) -> bool {
-        self.0.iter().filter(|event| **event == Event::Mailed).count() == 1
+    fn mails(&self) -> usize {
+        self.0.iter().filter(|event| **event == Event::Mailed).count()
     }
 
     /// Returns the events outside of checkout.

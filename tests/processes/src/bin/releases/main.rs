@@ -5,7 +5,7 @@
 //! value, runs twice or falls back to JSON, or if the nodes do not agree on one leader after a step.
 //!
 //! It also rolls a shop of `App`s, once with Redis and once with PostgreSQL. Each order must get one charge and one parcel, also if
-//! one version opens it and the other one finishes it. Three further shops have a durable checkout. `RUST_LOG` sets the logs of these
+//! one version opens it and the other one finishes it. Four further shops have durable methods. `RUST_LOG` sets the logs of these
 //! apps.
 
 #[cfg(target_os = "linux")]
@@ -58,12 +58,16 @@ fn main() -> rpcnet::Result<()> {
         deployment::roll_forward_and_back,
         app_deployment::roll_with_redis,
         app_deployment::roll_with_postgres,
-        durable_deployment::roll_forward_and_back,
+        durable_deployment::roll_forward_back_and_forward,
         durable_deployment::outlast_the_window,
         durable_deployment::gain_the_attribute,
+        durable_deployment::upgrade_the_template,
     ];
     let program = &build::build_node(RELEASE)?;
-    run_together(rolls.map(|roll| move || roll(RELEASE, program)))
+
+    // The result has only the first error, and waits for the slowest roll.
+    let report = |error: &rpcnet::AppError| eprintln!("failed: {error}");
+    run_together(rolls.map(|roll| move || roll(RELEASE, program).inspect_err(report)))
 }
 
 /// Runs each job on its own thread, because the jobs mostly wait for drains and leaders. Returns the first error.

@@ -1,9 +1,16 @@
-//! The files that all apps share: the events of the orders, and the orders that shipping refuses.
+//! The files that all apps share: the events of the orders, and the holds that keep orders open.
 
-use std::{fs::File, io::Write, path::PathBuf};
+use std::{
+    fs::{self, File},
+    io::Write,
+    path::PathBuf,
+};
 
-use rpcnet::{Result, prelude::Uuid};
+use rpcnet::{AppError, Result, prelude::Uuid};
 use serde::{Deserialize, Serialize};
+
+/// The text of each error that a hold causes.
+pub(super) const ON_HOLD: &str = "the order is on hold";
 
 #[derive(Debug, Clone)]
 pub(crate) struct Ledger {
@@ -16,9 +23,38 @@ impl Ledger {
         self.folder.join("events")
     }
 
-    /// Returns the file that makes shipping refuse `order` while it exists.
-    pub(crate) fn hold_file(&self, order: Uuid) -> PathBuf {
-        self.folder.join(format!("hold-{order}"))
+    /// Returns the file that stops `order` at `hold` while it exists.
+    pub(crate) fn hold_file(&self, order: Uuid, hold: Hold) -> PathBuf {
+        self.folder.join(format!("hold-{order}-{hold:?}"))
+    }
+
+    pub(super) fn is_held(&self, order: Uuid, hold: Hold) -> bool {
+        self.hold_file(order, hold).exists()
+    }
+
+    /// Returns an error while `order` has this hold.
+    pub(super) fn check_hold(&self, order: Uuid, hold: Hold) -> Result<()> {
+        if self.is_held(order, hold) { Err(AppError::msg(ON_HOLD)) } else { Ok(()) }
+    }
+
+    /// Charges once per idempotency key, as a card provider does. The key is also the id of the charge.
+    pub(super) fn charge(&self, order: Uuid, key: Uuid) -> Result<Uuid> {
+        let charges = self.charges_folder(order);
+        let charge = charges.join(key.to_string());
+
+        if !charge.exists() {
+            self.append(order, Event::Charged(key))?;
+            fs::create_dir_all(charge)?;
+        }
+        Ok(key)
+    }
+
+    pub(super) fn is_charged(&self, order: Uuid) -> bool {
+        self.charges_folder(order).exists()
+    }
+
+    fn charges_folder(&self, order: Uuid) -> PathBuf {
+        self.folder.join(format!("charges-{order}"))
     }
 
     pub(crate) fn append(&self, order: Uuid, event: Event) -> Result<()> {
@@ -30,6 +66,21 @@ impl Ledger {
     }
 }
 
+/// The point at which an order stops until its hold ends.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Hold {
+    /// The card is charged, but checkout gets no response. Its keyed call is in doubt.
+    Charge,
+    /// The charge is stored, and the function of the next step fails.
+    Mail,
+    /// The charge and the mail are stored, and shipping refuses the keyed call without running it.
+    Shipping,
+}
+
+impl Hold {
+    pub(crate) const ALL: [Self; 3] = [Self::Charge, Self::Mail, Self::Shipping];
+}
+
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Event {
     /// The handler of checkout has started.
@@ -37,7 +88,7 @@ pub(crate) enum Event {
         version: String,
     },
     Charged(Uuid),
-    /// Checkout has sent the receipt. Only its journal keeps it from doing so again.
+    /// Checkout has sent the receipt. In a step, only the stored value keeps it from doing so again.
     Mailed,
     Shipped(Uuid),
     /// The web tier has received a response.

@@ -2,9 +2,9 @@
 //!
 //! This module is also compiled with the last release. It can use only the API of both versions, and not `rpcnet_tests`.
 
-mod durable_checkout;
 pub(crate) mod ledger;
 mod services;
+mod steps;
 mod web;
 
 use std::{io::Write, time::Duration};
@@ -19,12 +19,16 @@ use self::{
         CheckoutServer, CheckoutService, PaymentClient, PaymentServer, PaymentService, ShippingClient,
         ShippingServer, ShippingService,
     },
+    steps::{durable, journal},
 };
 
 pub(crate) const APP_ARG: &str = "--app";
 
-/// The start of each version whose checkout is durable.
+/// The start of each version of checkout or payment whose method is durable.
 pub(crate) const DURABLE: &str = "durable";
+
+/// The start of each version of checkout or payment that has steps without `durable`.
+pub(crate) const JOURNAL: &str = "journal";
 
 /// The time in which a client must find a new worker, also on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,10 +60,18 @@ async fn run_worker(tier: &str, version: String, ledger: Ledger) -> Result<()> {
             let checkout = CheckoutService { payment, shipping, version, ledger };
 
             if checkout.version.starts_with(DURABLE) {
-                app.service(durable_checkout::CheckoutServer::new(checkout))
+                app.service(durable::CheckoutServer::new(checkout))
+            } else if checkout.version.starts_with(JOURNAL) {
+                app.service(journal::CheckoutServer::new(checkout))
             } else {
                 app.service(CheckoutServer::new(checkout))
             }
+        }
+        "payment" if version.starts_with(DURABLE) => {
+            app.service(durable::PaymentServer::new(PaymentService(ledger)))
+        }
+        "payment" if version.starts_with(JOURNAL) => {
+            app.service(journal::PaymentServer::new(PaymentService(ledger)))
         }
         "payment" => app.service(PaymentServer::new(PaymentService(ledger))),
         "shipping" => app.service(ShippingServer::new(ShippingService(ledger))),

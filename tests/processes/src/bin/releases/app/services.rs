@@ -1,14 +1,15 @@
-//! The services of the shop: checkout calls payment, mails a receipt, and calls shipping.
+//! The services of the shop, without steps: checkout calls payment, has a receipt mailed, and calls shipping.
 
 use std::time::Duration;
 
 use rpcnet::{Result, prelude::*};
 use rpcnet_cluster::ResilientClient;
+use tokio::time::sleep;
 
-use super::ledger::{Event, Ledger};
+use super::ledger::{Event, Hold, Ledger};
 
 /// The time that a charge takes, so that orders are running when a worker stops.
-const PROVIDER_LATENCY: Duration = Duration::from_millis(200);
+pub(super) const PROVIDER_LATENCY: Duration = Duration::from_millis(200);
 
 #[rpc_trait]
 pub(super) trait Checkout {
@@ -28,9 +29,12 @@ impl Checkout for CheckoutService {
     async fn place(&self, ctx: Context, order: Uuid) -> Result<(Uuid, Uuid)> {
         self.ledger.append(order, Event::Started { version: self.version.clone() })?;
 
-        let charge = ctx.run_step("charge", |id| self.payment.charge(id, order)).await?;
-        ctx.run_step("mail", |_| async { self.ledger.append(order, Event::Mailed) }).await?;
-        let parcel = ctx.run_step("ship", |id| self.shipping.ship(id, order)).await?;
+        let charge = self.payment.charge(order, order).await?;
+        self.shipping.mail(order, order).await?;
+
+        // The release would record an unmarked error. A retry is safe, because all three calls are keyed.
+        let parcel =
+            self.shipping.ship(order, order).await.map_err(|error| ctx.not_executed_if_rejected(error))?;
         Ok((charge, parcel))
     }
 }
@@ -45,10 +49,13 @@ pub(super) struct PaymentService(pub(super) Ledger);
 
 impl Payment for PaymentService {
     async fn charge(&self, _: Uuid, order: Uuid) -> Result<Uuid> {
-        let charge = Uuid::new_v4();
-        self.0.append(order, Event::Charged(charge))?;
+        // With a new key in each run, only the record of the request prevents a second charge.
+        let charge = self.0.charge(order, Uuid::new_v4())?;
 
-        tokio::time::sleep(PROVIDER_LATENCY).await;
+        sleep(PROVIDER_LATENCY).await;
+        while self.0.is_held(order, Hold::Charge) {
+            sleep(PROVIDER_LATENCY).await;
+        }
         Ok(charge)
     }
 }
@@ -56,16 +63,21 @@ impl Payment for PaymentService {
 #[rpc_trait]
 pub(crate) trait Shipping {
     #[rpc(timeout = "60s")]
+    async fn mail(&self, request_id: Uuid, order: Uuid) -> Result<()>;
+
+    #[rpc(timeout = "60s")]
     async fn ship(&self, ctx: Context, request_id: Uuid, order: Uuid) -> Result<Uuid>;
 }
 
 pub(super) struct ShippingService(pub(super) Ledger);
 
 impl Shipping for ShippingService {
+    async fn mail(&self, _: Uuid, order: Uuid) -> Result<()> {
+        self.0.append(order, Event::Mailed)
+    }
+
     async fn ship(&self, ctx: Context, _: Uuid, order: Uuid) -> Result<Uuid> {
-        if self.0.hold_file(order).exists() {
-            return Err(ctx.not_executed(AppError::msg("the order is on hold")));
-        }
+        self.0.check_hold(order, Hold::Shipping).map_err(|error| ctx.not_executed(error))?;
 
         let parcel = Uuid::new_v4();
         self.0.append(order, Event::Shipped(parcel))?;

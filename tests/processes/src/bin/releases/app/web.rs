@@ -12,7 +12,7 @@ use tokio::{
 
 use super::{
     READY_TIMEOUT,
-    ledger::{Event, Ledger},
+    ledger::{Event, Hold, Ledger, ON_HOLD},
     respond,
     services::CheckoutClient,
 };
@@ -57,11 +57,18 @@ async fn place_until_stopped(client: ResilientClient, ledger: Ledger) -> Result<
 async fn place(client: ResilientClient, ledger: Ledger, order: Uuid) -> Result<()> {
     match CheckoutClient::new(client).place(order).await {
         Ok((charge, parcel)) => ledger.append(order, Event::Confirmed { charge, parcel }),
-        Err(error) if error.reason() == Some(Reason::StepIncomplete) && ledger.hold_file(order).exists() => {
-            Ok(())
-        }
+        Err(error) if is_due_to_a_hold(&error, &ledger, order) => Ok(()),
         Err(error) => ledger.append(order, Event::Failed(error.to_string())),
     }
+}
+
+fn is_due_to_a_hold(error: &CallError<AppError>, ledger: &Ledger, order: Uuid) -> bool {
+    let leaves_it_open = match error {
+        CallError::App(error) => error.to_string().contains(ON_HOLD),
+        // A checkout without steps returns `OutcomeUnknown` in a rerun. So does the release for a request that it may not run.
+        _ => matches!(error.reason(), Some(Reason::StepIncomplete | Reason::OutcomeUnknown)),
+    };
+    leaves_it_open && Hold::ALL.into_iter().any(|hold| ledger.is_held(order, hold))
 }
 
 async fn join(tasks: JoinSet<Result<()>>) -> Result<()> {
