@@ -26,13 +26,19 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use self::{ledger::LEDGER, shop::Shop, spread::Spread};
+use self::{
+    ledger::LEDGER,
+    shop::{Shop, Steps},
+    spread::Spread,
+};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const CALLERS: [usize; 2] = [1, 32];
+/// The steps and the number of callers of each comparison.
+const ROWS: [(Steps, usize); 4] =
+    [(Steps::Local, 1), (Steps::Local, 32), (Steps::Keyed, 1), (Steps::Keyed, 32)];
 
-/// RpcNet sweeps ended requests once per second. After this time, a round has the full cost of those sweeps.
+/// After this time, the pools have opened their connections.
 const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(2);
 
@@ -46,27 +52,33 @@ struct Settings {
 struct Round {
     orders_per_second: f64,
     commits_per_order: f64,
+    wal_bytes_per_order: f64,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let Settings { rounds, connections } = parse_arguments()?;
 
-    // The buffers have the default size of PostgreSQL.
-    let postgres = TestPostgres::spawn_with(&["fsync=on", "shared_buffers=128MB"]);
+    // The buffers have the default size of PostgreSQL. After a checkpoint, the WAL would have a copy of each changed page, so none starts.
+    let postgres = TestPostgres::spawn_with(&[
+        "fsync=on",
+        "shared_buffers=128MB",
+        "checkpoint_timeout=1h",
+        "max_wal_size=16GB",
+    ]);
     let url = postgres.url();
     let observer = PgPool::connect(&url).await?;
     let shops = [Shop::rpcnet(&url, connections).await?, Shop::dbos(&url, connections).await?];
 
-    for callers in CALLERS {
+    for (steps, callers) in ROWS {
         let mut results = [Vec::new(), Vec::new()];
         for round in 0..rounds {
             let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
             for system in order {
-                results[system].push(measure(&shops[system], callers, &observer).await?);
+                results[system].push(measure(&shops[system], steps, callers, &observer).await?);
             }
         }
-        report(callers, &results);
+        report(steps, callers, &results);
     }
 
     println!("each of {} orders has run its three steps once", LEDGER.check()?);
@@ -91,7 +103,7 @@ fn parse_arguments() -> Result<Settings> {
 }
 
 /// Lets each caller place one order after the other.
-async fn measure(shop: &Shop, callers: usize, observer: &PgPool) -> Result<Round> {
+async fn measure(shop: &Shop, steps: Steps, callers: usize, observer: &PgPool) -> Result<Round> {
     let has_ended = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::<Result<()>>::new();
 
@@ -100,59 +112,54 @@ async fn measure(shop: &Shop, callers: usize, observer: &PgPool) -> Result<Round
         tasks.spawn(async move {
             while !has_ended.load(Relaxed) {
                 let order = LEDGER.add_order();
-                LEDGER.finish_order(order, shop.place(order).await?)?;
+                LEDGER.finish_order(order, shop.place(steps, order).await?)?;
             }
             Ok(())
         });
     }
 
     sleep(WARM_UP).await;
-    let (commits_before, orders_before) = (count_commits(observer).await?, LEDGER.finished());
+    let (commits_before, wal_bytes_before) = count_writes(observer).await?;
+    let orders_before = LEDGER.finished();
     let started_at = Instant::now();
 
     sleep(MEASURED).await;
-    let commits = count_commits(observer).await? - commits_before;
+    let (commits, wal_bytes) = count_writes(observer).await?;
     let orders = (LEDGER.finished() - orders_before) as f64;
     let elapsed = started_at.elapsed();
 
     has_ended.store(true, Relaxed);
     tasks.join_all().await.into_iter().collect::<Result<()>>()?;
-    wait_for_sweep(observer).await?;
 
     Ok(Round {
         orders_per_second: orders / elapsed.as_secs_f64(),
-        commits_per_order: commits as f64 / orders,
+        commits_per_order: (commits - commits_before) as f64 / orders,
+        wal_bytes_per_order: (wal_bytes - wal_bytes_before) as f64 / orders,
     })
 }
 
-/// Returns a counter of the transactions that have written. Only they get an id, and wait for the disk.
-async fn count_commits(observer: &PgPool) -> Result<i64> {
-    let next_id = sqlx::query_scalar("SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint");
-    Ok(next_id.fetch_one(observer).await?)
-}
-
-/// Waits until RpcNet has swept its ended requests, which would otherwise slow the next round of DBOS.
-async fn wait_for_sweep(observer: &PgPool) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-
-    while sqlx::query_scalar("SELECT EXISTS (SELECT FROM rpcnet.requests)").fetch_one(observer).await? {
-        if Instant::now() > deadline {
-            return Err("RpcNet still has requests 30 s after the last order".into());
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
-    Ok(())
+/// Returns counters of the transactions that have written, and of the bytes of WAL. Only these transactions get an id.
+async fn count_writes(observer: &PgPool) -> Result<(i64, i64)> {
+    let counters = sqlx::query_as(
+        "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint, (pg_current_wal_insert_lsn() - '0/0')::bigint",
+    );
+    Ok(counters.fetch_one(observer).await?)
 }
 
 /// Prints the medians and ranges. Each ratio compares the two systems in one round.
-fn report(callers: usize, [rpcnet, dbos]: &[Vec<Round>; 2]) {
+fn report(steps: Steps, callers: usize, [rpcnet, dbos]: &[Vec<Round>; 2]) {
+    let row = format!("steps={steps:?} callers={callers}").to_lowercase();
+
     for (name, rounds) in [("rpcnet", rpcnet), ("dbos", dbos)] {
         let rate = Spread::of(rounds.iter().map(|round| round.orders_per_second));
         let commits = Spread::of(rounds.iter().map(|round| round.commits_per_order));
-        println!("callers={callers} {name}: {rate:.0} orders per second, {commits:.1} commits per order");
+        let wal = Spread::of(rounds.iter().map(|round| round.wal_bytes_per_order / 1000.0));
+        println!(
+            "{row} {name}: {rate:.0} orders per second, {commits:.1} commits and {wal:.1} kB of WAL per order"
+        );
     }
 
     let ratios =
         rpcnet.iter().zip(dbos).map(|(rpcnet, dbos)| rpcnet.orders_per_second / dbos.orders_per_second);
-    println!("callers={callers} ratio: {}", Spread::of(ratios));
+    println!("{row} ratio: {}", Spread::of(ratios));
 }

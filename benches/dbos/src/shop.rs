@@ -1,29 +1,64 @@
 //! The same order in both systems.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use dbos::{Config, DBOS, RunOptions, WorkflowRef};
-use rpcnet::{Context, Server, prelude::Uuid, rpc_trait};
+use rpcnet::{Channel, Context, Server, prelude::Uuid, rpc_trait};
 use rpcnet_postgres::{PostgresSettings, PostgresStore};
 
 use crate::ledger::{LEDGER, STEPS};
+
+/// The work of the steps of an order.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Steps {
+    /// Each step runs a function.
+    Local,
+    /// Each step calls a second service, which records its result. In DBOS, that is a child workflow.
+    Keyed,
+}
 
 #[rpc_trait]
 pub(crate) trait Checkout {
     #[rpc(durable)]
     async fn place(&self, ctx: Context, request_id: Uuid, order: usize) -> rpcnet::Result<usize>;
+
+    #[rpc(durable)]
+    async fn place_with_calls(&self, ctx: Context, request_id: Uuid, order: usize) -> rpcnet::Result<usize>;
 }
 
-struct Till;
+#[rpc_trait]
+trait Warehouse {
+    #[rpc(on_unknown = "rerun")]
+    async fn work(&self, request_id: Uuid, order: usize, step: usize) -> rpcnet::Result<usize>;
+}
+
+struct Till {
+    warehouse: WarehouseClient,
+}
 
 impl Checkout for Till {
     async fn place(&self, ctx: Context, _request_id: Uuid, order: usize) -> rpcnet::Result<usize> {
         let mut sum = 0;
         for (step, name) in STEPS.into_iter().enumerate() {
-            sum +=
-                ctx.run_step(name, |_| async { Ok::<_, Infallible>(LEDGER.run_step(order, step)) }).await?;
+            sum += ctx.run_infallible_step(name, |_| async { LEDGER.run_step(order, step) }).await?;
         }
         Ok(sum)
+    }
+
+    async fn place_with_calls(&self, ctx: Context, _request_id: Uuid, order: usize) -> rpcnet::Result<usize> {
+        let mut sum = 0;
+        for (step, name) in STEPS.into_iter().enumerate() {
+            sum += ctx.run_step(name, |id| self.warehouse.work(id, order, step)).await?;
+        }
+        Ok(sum)
+    }
+}
+
+struct Depot;
+
+impl Warehouse for Depot {
+    async fn work(&self, _request_id: Uuid, order: usize, step: usize) -> rpcnet::Result<usize> {
+        Ok(LEDGER.run_step(order, step))
     }
 }
 
@@ -37,26 +72,37 @@ async fn place_in_dbos(order: usize) -> dbos::Result<usize> {
     Ok(sum)
 }
 
+async fn work_in_dbos((order, step): (usize, usize)) -> dbos::Result<usize> {
+    Ok(LEDGER.run_step(order, step))
+}
+
+async fn place_with_children(work: WorkflowRef<(usize, usize), usize>, order: usize) -> dbos::Result<usize> {
+    let mut sum = 0;
+    for step in 0..STEPS.len() {
+        sum += work.run((order, step)).await?;
+    }
+    Ok(sum)
+}
+
 #[derive(Clone)]
 pub(crate) enum Shop {
     RpcNet(CheckoutClient),
-    Dbos { workflow: WorkflowRef<usize, usize>, _instance: Arc<DBOS> },
+    Dbos { local: WorkflowRef<usize, usize>, keyed: WorkflowRef<usize, usize>, _instance: Arc<DBOS> },
 }
 
 impl Shop {
-    /// Starts a server, which gets its calls through TCP.
+    /// Starts two servers, which get their calls through TCP and share the connections of one store.
     pub(crate) async fn rpcnet(url: &str, connections: u32) -> crate::Result<Self> {
         // The store opens one more to renew leases.
         let mut settings = PostgresSettings::default();
         settings.connections = connections - 1;
         let store = PostgresStore::connect(url, settings).await?;
 
-        let server = Server::builder().service(CheckoutServer::new(Till)).store(store);
-        let server = server.bind("127.0.0.1:0").await?;
-        let address = server.local_addr();
-        tokio::spawn(server.serve());
+        let depot = Server::builder().service(WarehouseServer::new(Depot)).store(store.clone());
+        let warehouse = WarehouseClient::new(serve(depot.bind("127.0.0.1:0").await?));
 
-        Ok(Self::RpcNet(CheckoutClient::connect(address).await?))
+        let till = Server::builder().service(CheckoutServer::new(Till { warehouse })).store(store);
+        Ok(Self::RpcNet(CheckoutClient::new(serve(till.bind("127.0.0.1:0").await?))))
     }
 
     /// Launches DBOS, whose workflow runs in the process of its caller, without a queue.
@@ -69,22 +115,44 @@ impl Shop {
             ..Config::new("shop", url)
         });
 
-        let workflow = instance.register_workflow("place", place_in_dbos)?;
+        let local = instance.register_workflow("place", place_in_dbos)?;
+        let work = instance.register_workflow("work", work_in_dbos)?;
+        let keyed = instance.register_workflow("place with children", move |order| {
+            place_with_children(work.clone(), order)
+        })?;
+
         instance.launch().await?;
-        Ok(Self::Dbos { workflow, _instance: Arc::new(instance) })
+        Ok(Self::Dbos { local, keyed, _instance: Arc::new(instance) })
     }
 
     /// Places an order with a new idempotency key, and waits for its result.
-    pub(crate) async fn place(&self, order: usize) -> crate::Result<usize> {
+    pub(crate) async fn place(&self, steps: Steps, order: usize) -> crate::Result<usize> {
         let key = Uuid::new_v4();
 
         match self {
-            Self::RpcNet(client) => Ok(client.place(key, order).await.map_err(|error| error.to_string())?),
-            Self::Dbos { workflow, .. } => {
+            Self::RpcNet(client) => {
+                let result = match steps {
+                    Steps::Local => client.place(key, order).await,
+                    Steps::Keyed => client.place_with_calls(key, order).await,
+                };
+                Ok(result.map_err(|error| error.to_string())?)
+            }
+            Self::Dbos { local, keyed, .. } => {
+                let workflow = match steps {
+                    Steps::Local => local,
+                    Steps::Keyed => keyed,
+                };
+
                 let key = key.to_string();
                 let options = RunOptions { workflow_id: Some(&key), ..RunOptions::default() };
                 Ok(workflow.run_with(order, options).await?)
             }
         }
     }
+}
+
+fn serve(server: Server) -> Channel {
+    let channel = Channel::builder(server.local_addr()).connect_lazy();
+    tokio::spawn(server.serve());
+    channel
 }
