@@ -157,7 +157,7 @@ async fn no_backlog_grows_if_a_tenth_of_ten_slow_orders_per_second_fail_once() {
         Ok(ctx.run_step("label", label).await?)
     });
 
-    for number in 0..1800 {
+    for number in 1..=1800 {
         let checkout = checkout.with(CallOptions::new().timeout(MINUTE));
         tokio::spawn(async move { checkout.place(Uuid::from_u128(number.into()), number).await });
         sleep(SECOND / 10).await;
@@ -177,11 +177,11 @@ async fn ten_thousand_orders_that_fail_for_ever_back_off_and_delay_no_other_one(
     let counter = Arc::clone(&runs);
     let checkout = local_checkout(store.clone(), move |ctx, number| {
         *counter.lock() += 1;
-        async move { if number < ORDERS { provider_is_down().await } else { flaky_order(ctx, number).await } }
+        async move { if number <= ORDERS { provider_is_down().await } else { flaky_order(ctx, number).await } }
     });
 
     for batch in 0..ORDERS / 500 {
-        let calls = (batch * 500..(batch + 1) * 500).map(|number| {
+        let calls = (batch * 500 + 1..=(batch + 1) * 500).map(|number| {
             let checkout = checkout.clone();
             async move { checkout.place(Uuid::from_u128(number.into()), number).await.unwrap_err() }
         });
@@ -194,7 +194,7 @@ async fn ten_thousand_orders_that_fail_for_ever_back_off_and_delay_no_other_one(
     sleep(45 * SECOND).await;
     assert!((1..=ORDERS).contains(&*runs.lock()), "{runs:?}");
 
-    checkout.place(Uuid::from_u128(ORDERS.into()), ORDERS).await.unwrap_err();
+    checkout.place(Uuid::from_u128(20_000), ORDERS + 1).await.unwrap_err();
     sleep(3 * SECOND).await;
     assert_eq!(store.open_requests(), ORDERS as usize);
 }

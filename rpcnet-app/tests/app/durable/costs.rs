@@ -96,7 +96,7 @@ async fn forty_callers_that_retry_once_and_leave_cause_no_further_operations() {
 
     let call_and_leave = async || {
         let mut callers = JoinSet::new();
-        for id in 0..40 {
+        for id in 1..=40 {
             let checkout = checkout.clone();
             callers.spawn(async move {
                 timeout(SECOND, checkout.place(Uuid::from_u128(id), 5)).await.unwrap_err()

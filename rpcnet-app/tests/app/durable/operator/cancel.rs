@@ -54,7 +54,11 @@ async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_beyond_the_windo
     let [line] = &warnings.lines_with("an operator has changed")[..] else { panic!("{}", warnings.text()) };
     assert_contains(
         line,
-        &[&format!(r#"operator="{OPERATOR}" action="cancel" method="Checkout/place""#), &ID.to_string()],
+        &[
+            &format!(r#"operator="{OPERATOR}" action="cancel""#),
+            r#"method="Checkout/place""#,
+            &ID.to_string(),
+        ],
     );
 }
 

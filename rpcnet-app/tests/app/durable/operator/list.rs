@@ -116,7 +116,7 @@ async fn a_request_id_that_equals_a_key_neither_protects_nor_changes_the_other_o
     let key = requests.show(ID).await.unwrap().unwrap().key;
     CheckoutClient::new(shop.client.clone()).place(key, 7).await.unwrap_err();
 
-    assert_fails(requests.cancel(key).await, Code::InvalidArgument, &format!("such as {ID} "));
+    assert_fails(requests.cancel(key).await, Code::InvalidArgument, &format!("{ID} (Checkout/place"));
     assert_eq!(shop.store.open_requests(), 2);
 
     assert_eq!(requests.cancel(ID).await.unwrap().key, key);

@@ -36,7 +36,11 @@ async fn a_retry_releases_a_held_order() {
     .await;
     shop.place(5).await.unwrap_err();
 
-    shop.deploy(plain_order).await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_infallible_step("invoice", async |_| "invoices/7".to_owned()).await?;
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
     let requests = shop.requests_as(OPERATOR).await;
     sleep(2 * MINUTE).await;
     assert_eq!(state_of(&requests).await, RequestState::Held);
