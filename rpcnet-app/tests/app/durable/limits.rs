@@ -24,10 +24,14 @@ impl Shop {
         calls
     }
 
-    /// Checks that the order is held with `error` after its first run.
-    async fn assert_held(&self, error: &[&str]) {
-        assert_contains(self.assert_waits(error).await, &["waits for an operator"]);
+    /// Checks that the order is held with `error` after its first run. Returns the client of an operator.
+    async fn assert_held(&self, error: &[&str]) -> Requests {
+        self.assert_waits(&["waits for an operator"]).await;
         assert_eq!(self.runs(), 1);
+
+        let requests = self.requests_as(OPERATOR).await;
+        assert_contains(requests.show(ID).await.unwrap().unwrap().error.unwrap(), error);
+        requests
     }
 }
 
@@ -70,7 +74,7 @@ async fn an_order_is_held_at_its_step_50_001_and_finishes_with_fewer_steps() {
     shop.store.set_latency(Duration::ZERO);
     shop.deploy_with_items(49_999).await;
     shop.place(5).await.unwrap_err();
-    shop.assert_held(&[r#"step "ship""#, "50000 steps"]).await;
+    let requests = shop.assert_held(&[r#"step "ship""#, "50000 steps"]).await;
 
     shop.deploy(|ctx, tiers, cents| async move {
         for item in 0..49_999 {
@@ -80,7 +84,7 @@ async fn an_order_is_held_at_its_step_50_001_and_finishes_with_fewer_steps() {
         Ok(ctx.run_step("charge", |id| tiers.charge(id, cents)).await?)
     })
     .await;
-    shop.requests_as(OPERATOR).await.retry(ID).await.unwrap();
+    requests.retry(ID).await.unwrap();
 
     shop.assert_finished_within(2 * SECOND).await;
     shop.assert_books(&[5], 0);
@@ -98,10 +102,10 @@ async fn an_order_is_held_at_a_name_of_513_bytes_and_finishes_with_one_of_512() 
     shop.deploy(order(513)).await;
 
     assert_contains(shop.place(5).await.unwrap_err(), &[r#"step "nnn"#, "513 bytes", "512"]);
-    shop.assert_held(&[r#"step "nnn"#]).await;
+    let requests = shop.assert_held(&[r#"step "nnn"#]).await;
 
     shop.deploy(order(512)).await;
-    shop.requests_as(OPERATOR).await.retry(ID).await.unwrap();
+    requests.retry(ID).await.unwrap();
     shop.assert_finishes().await;
 }
 
