@@ -186,7 +186,7 @@ impl PostgresStore {
     /// Returns the SQL that creates or upgrades the further tables of methods with `#[rpc(durable)]`, for your migration tool. Run it
     /// after that of [`schema`](Self::schema), or of [`namespace_schema`](Self::namespace_schema) with the same `namespace`.
     ///
-    /// A server with such a method runs it itself if a table is missing. Other servers never use these tables.
+    /// A server with such a method runs it itself if a table is missing. Other servers only upgrade them, when an operator lists their requests.
     ///
     /// # Errors
     ///

@@ -320,14 +320,14 @@ pub enum Reason {
     /// The method did not run. Unlike after `Overloaded`, clients neither retry the call nor avoid the server. Make fewer calls, or
     /// wait for [`Status::retry_after`].
     QuotaExceeded,
-    /// A [step](crate::Context::run_step) of the method has no response, so the request has no result yet.
+    /// The request of a durable method has no result yet, as after the failure of a [step](crate::Context::run_step).
     ///
-    /// Its other steps may have run. Retry with the same request id, never with a new one. With [`Code::FailedPrecondition`], a retry
+    /// Its steps may have run. Retry with the same request id, never with a new one. With [`Code::FailedPrecondition`], a retry
     /// alone does not help: read the message.
     StepIncomplete,
     /// An operator has [cancelled](crate::requests::RequestsClient::cancel) the request of a durable method.
     ///
-    /// Some of its steps have run, and nothing was undone. Each retry with its request id gets this error.
+    /// Its steps may have run, and nothing was undone. Each retry with its request id gets this error.
     RequestCancelled,
     /// A reason that this crate does not define, with its number on the wire. It comes from another crate, such as
     /// `rpcnet_cluster::reason::QUORUM_LOST`, or from a later version.

@@ -192,6 +192,11 @@ fn advice_for_other_code(request: &RequestInfo) -> Option<String> {
                 "\nOtherwise, if no step above has its effect under another name: rpcnet requests retry {id} --allow='{name}'"
             )
         }
+        Obstacle::OmittedCall => {
+            format!(
+                "\nOtherwise, if the call has not taken effect: rpcnet requests retry {id} --allow='{name}'"
+            )
+        }
         Obstacle::UnreachedStep if !request.steps.iter().any(has_effect) => {
             format!(
                 "\nOtherwise, if the step has not taken effect: rpcnet requests retry {id} --skip='{name}'"

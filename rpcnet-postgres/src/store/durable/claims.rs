@@ -19,23 +19,28 @@ use crate::{
     store::records::Records,
 };
 
-/// A search from the start of the lanes is repeated after this multiple of its time.
-const FULL_SEARCH_PAUSE_FACTOR: u32 = 50;
-const FULL_SEARCH_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// The time between two searches from the start of a lane.
+const FULL_SEARCH_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The first start of a step is flushed, and that covers the claim.
 const UNFLUSHED: &str = "SET LOCAL synchronous_commit = off";
 
 /// All that one search for due requests leaves to the next.
 ///
-/// Beside a long transaction, the index keeps an entry for each earlier run. If these make a search slow, the next ones continue where it
-/// has ended. A request that was locked or made due by an operator then waits for the next full search.
+/// Beside a long transaction, the index keeps an entry for each earlier run. So a search continues where the last one has ended. Only a
+/// full search finds a request that a transaction of an operator had locked.
 #[derive(Default)]
 pub(super) struct Search {
     /// A time of the database in Unix microseconds, and the arrival of its reply.
     clock: Option<(i64, Instant)>,
-    full_search_at: Option<Instant>,
-    looked_until: BTreeMap<(u64, Lane), i64>,
+    cursors: BTreeMap<(String, u64, Lane), Cursor>,
+}
+
+#[derive(Clone, Copy)]
+struct Cursor {
+    /// In Unix microseconds.
+    looked_until: i64,
+    full_search_at: Instant,
 }
 
 impl Search {
@@ -54,55 +59,43 @@ pub(super) async fn take_due(
 ) -> Result<Vec<ClaimedRequest>, DatabaseError> {
     let (search, started_at) = (&records.requests.search, Instant::now());
     let demands = Vec::from_iter(demands.iter().filter(|demand| demand.room > 0));
-    let is_full = search.lock().full_search_at.is_none_or(|time| time <= started_at);
+    let key_of = |demand: &Demand| (cluster.to_owned(), demand.method_id, demand.lane);
 
-    let statement = take_due_sql(records, &search.lock(), cluster, &demands, is_full, takes_expired);
-    let rows = run(records, &statement, Duration::ZERO).await?;
-
-    let mut search = search.lock();
-    search.clock = Some((rows.last().ok_or(DatabaseError::Protocol)?.try_get(0)?, Instant::now()));
-    if is_full {
-        let pause = started_at.elapsed() * FULL_SEARCH_PAUSE_FACTOR;
-        search.full_search_at = Some(started_at + pause.min(FULL_SEARCH_PAUSE_MAX));
-    }
-
-    let ends = rows_with(&rows, "looked_until").filter_map(|row| row.try_get::<i64, _>("looked_until").ok());
-    search.looked_until.extend(demands.iter().map(|demand| (demand.method_id, demand.lane)).zip(ends));
-    parse_claimed(&rows, started_at)
-}
-
-fn take_due_sql(
-    records: &Records,
-    search: &Search,
-    cluster: &str,
-    demands: &[&Demand],
-    is_full: bool,
-    takes_expired: bool,
-) -> String {
-    let never = || "'-infinity'".to_owned();
-    let claim = claim_arguments(
-        records,
-        &search.database_time().filter(|_| takes_expired).map_or_else(never, timestamp),
-    );
+    let cursor_of = |demand: &&Demand| {
+        search
+            .lock()
+            .cursors
+            .get(&key_of(demand))
+            .copied()
+            .filter(|cursor| started_at < cursor.full_search_at)
+    };
+    let cursors = Vec::from_iter(demands.iter().map(cursor_of));
+    let time_sql = |micros: Option<i64>| micros.map_or_else(|| "'-infinity'".to_owned(), timestamp);
+    let claim = claim_arguments(records, &time_sql(search.lock().database_time().filter(|_| takes_expired)));
 
     let mut statements = UNFLUSHED.to_owned();
-    for &&Demand { method_id, lane, room } in demands {
-        let since = search
-            .looked_until
-            .get(&(method_id, lane))
-            .filter(|_| !is_full)
-            .copied()
-            .map_or_else(never, timestamp);
+    for (&&Demand { method_id, lane, room }, cursor) in demands.iter().zip(&cursors) {
         let source = format!(
-            "{}.claim_due({}, {}, {}, {room}, {since}, {claim}) c",
+            "{}.claim_due({}, {}, {}, {room}, {}, {claim}) c",
             records.database.schema,
             text(cluster),
             bigint(method_id),
             lane as u8,
+            time_sql(cursor.map(|cursor| cursor.looked_until)),
         );
         statements += &format!("; {}", select_claimed(&source));
     }
-    format!("{statements}; SELECT {NOW_MICROS}")
+    let rows = run(records, &format!("{statements}; SELECT {NOW_MICROS}"), Duration::ZERO).await?;
+
+    let mut search = search.lock();
+    search.clock = Some((rows.last().ok_or(DatabaseError::Protocol)?.try_get(0)?, Instant::now()));
+
+    let ends = rows_with(&rows, "looked_until").filter_map(|row| row.try_get::<i64, _>("looked_until").ok());
+    for ((demand, cursor), looked_until) in demands.iter().zip(cursors).zip(ends) {
+        let full_search_at = cursor.map_or(started_at + FULL_SEARCH_INTERVAL, |cursor| cursor.full_search_at);
+        search.cursors.insert(key_of(demand), Cursor { looked_until, full_search_at });
+    }
+    parse_claimed(&rows, started_at)
 }
 
 pub(super) async fn take(

@@ -275,7 +275,8 @@ BEGIN
         FROM rpcnet.steps s WHERE s.request = q.id AND claimed.has_steps;
 END $$;
 
--- Claims up to p_room requests of a lane that have become due since p_since. Its last row has the start of the next search.
+-- Claims up to p_room requests of a lane: those that an operator has made due, and then those that have become due since p_since. Its last
+-- row has the start of the next search.
 CREATE FUNCTION rpcnet.claim_due(
     p_cluster text, p_method_id bigint, p_lane integer, p_room integer, p_since timestamptz,
     p_token bigint, p_lease interval, p_window interval, p_expired_before timestamptz
@@ -283,24 +284,29 @@ CREATE FUNCTION rpcnet.claim_due(
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := clock_timestamp();
+    v_from timestamptz;
+    v_to timestamptz;
     q rpcnet.requests;
     last_row rpcnet.claimed_row;
 BEGIN
     -- A transaction can still commit an earlier time.
     last_row.looked_until := v_now - interval '2 s';
 
-    FOR q IN SELECT * FROM rpcnet.requests
-        WHERE cluster = p_cluster AND method_id = p_method_id AND lane = p_lane AND run_at BETWEEN p_since AND v_now
-        ORDER BY run_at FOR NO KEY UPDATE SKIP LOCKED
-    LOOP
-        RETURN QUERY SELECT * FROM rpcnet.claim_request(q, p_token, p_lease, p_window, p_expired_before);
-        p_room := p_room - FOUND::integer;
+    <<search>>
+    FOR v_from, v_to IN VALUES (timestamptz 'epoch', timestamptz 'epoch'), (p_since, v_now) LOOP
+        FOR q IN SELECT * FROM rpcnet.requests
+            WHERE cluster = p_cluster AND method_id = p_method_id AND lane = p_lane AND run_at BETWEEN v_from AND v_to
+            ORDER BY run_at FOR NO KEY UPDATE SKIP LOCKED
+        LOOP
+            RETURN QUERY SELECT * FROM rpcnet.claim_request(q, p_token, p_lease, p_window, p_expired_before);
+            p_room := p_room - FOUND::integer;
 
-        -- Many requests can be running or ended, and the claimed ones must start within their lease.
-        IF p_room = 0 OR clock_timestamp() > v_now + '100 ms' THEN
-            last_row.looked_until := least(last_row.looked_until, q.run_at);
-            EXIT;
-        END IF;
+            -- Many requests can be running or ended, and the claimed ones must start within their lease.
+            IF p_room = 0 OR clock_timestamp() > v_now + '100 ms' THEN
+                last_row.looked_until := least(last_row.looked_until, greatest(q.run_at, p_since, 'epoch'));
+                EXIT search;
+            END IF;
+        END LOOP;
     END LOOP;
     RETURN NEXT last_row;
 END $$;

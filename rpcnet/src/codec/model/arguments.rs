@@ -132,7 +132,7 @@ pub(in crate::codec) fn unknown_name<'k>(
         None => "no name is similar".to_owned(),
     };
     CodecError::new(format_args!("unknown {kind} `{}` ({advice})", shorten(name).escape_debug()))
-        .into_unknown_field()
+        .with_unknown_name(name)
 }
 
 /// Adds its position to an error in the tuple of arguments, starting with the name of the argument.

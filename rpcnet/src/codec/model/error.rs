@@ -28,6 +28,7 @@ struct Details {
     message: String,
     field: Option<FieldError>,
     cause: Cause,
+    unknown_name: Option<String>,
 }
 
 /// The kinds of errors that get their own status.
@@ -80,9 +81,20 @@ impl CodecError {
         self.0.cause == Cause::UnknownField
     }
 
+    pub(in crate::codec) fn with_unknown_name(mut self, name: &str) -> Self {
+        self.0.unknown_name = Some(name.chars().take(64).flat_map(char::escape_debug).collect());
+        self.into_unknown_field()
+    }
+
+    /// Returns the start of the name of that argument or field, with escapes.
+    pub(crate) fn unknown_name(&self) -> Option<&str> {
+        self.0.unknown_name.as_deref()
+    }
+
     pub(in crate::codec) fn with_cause_of(mut self, other: &Self) -> Self {
         if other.0.cause != Cause::Syntax {
             self.0.cause = other.0.cause;
+            self.0.unknown_name.clone_from(&other.0.unknown_name);
         }
         self
     }
@@ -91,7 +103,7 @@ impl CodecError {
         if message.len() > Self::MESSAGE_BYTES_MAX {
             message = format!("{}…", &message[..message.floor_char_boundary(Self::MESSAGE_BYTES_MAX)]);
         }
-        Self(Box::new(Details { message, field, cause: Cause::Value }))
+        Self(Box::new(Details { message, field, cause: Cause::Value, unknown_name: None }))
     }
 
     /// Creates an error of a `Deserialize`.
@@ -158,7 +170,7 @@ impl de::Error for CodecError {
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
         let message = de::value::Error::unknown_field(field, expected);
-        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into())).into_unknown_field()
+        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into())).with_unknown_name(field)
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {

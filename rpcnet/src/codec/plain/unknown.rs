@@ -53,7 +53,7 @@ pub(in crate::codec) fn check(
             && !String::from_utf8_lossy(&written).contains(&name)
         {
             let error = unknown_name("field", &name, known.iter().copied());
-            return Err(CodecError::new(format_args!("{error}{location}")).into_unknown_field());
+            return Err(CodecError::new(format_args!("{error}{location}")).with_cause_of(&error));
         }
     }
 

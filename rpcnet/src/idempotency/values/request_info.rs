@@ -88,6 +88,8 @@ impl RequestState {
 pub enum Obstacle {
     /// The keyed call of a step may have run, and the step cannot get its response.
     Refused,
+    /// The keyed call of a step may have run, and the step no longer makes it.
+    OmittedCall,
     /// The handler wants to start a new step before it has reached the steps of earlier runs.
     NewStep,
     /// The handler wants to end the request before it has reached the steps of earlier runs.
@@ -106,6 +108,7 @@ impl Obstacle {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Refused => "refused",
+            Self::OmittedCall => "omitted_call",
             Self::NewStep => "new_step",
             Self::UnreachedStep => "unreached_step",
             Self::DroppedField => "dropped_field",

@@ -159,6 +159,7 @@ impl NewCall {
             let fence = match self.engine.store().open(self.pending.claim(), stored, adopts).await {
                 Ok(Opened::Claimed(fence)) => fence,
                 Ok(Opened::Exists) => {
+                    self.is_known = true;
                     adopts = self.look_up().await?;
                     continue;
                 }

@@ -131,15 +131,18 @@ async fn write_steps(held: &HeldRequest, run: &Run) -> StoreError {
             continue;
         }
 
-        let has_only_marks =
-            !waiting.is_empty() && waiting.iter().all(|(urgency, _)| *urgency == Urgency::Visible);
+        let has_only_marks = !waiting.is_empty()
+            && waiting.iter().all(|(urgency, _)| *urgency == Urgency::Visible)
+            && steps.iter().all(|step| step.value.is_none());
         let kind = if has_only_marks { WriteKind::Marks } else { WriteKind::Progress };
         let written = match held.write(steps, kind).await {
             Ok(written) => written,
             Err(error) => return error,
         };
 
-        run.progress.lock().confirm_changes();
+        if !has_only_marks {
+            run.progress.lock().confirm_changes();
+        }
         if written == Written::Stored {
             for (_, step) in waiting {
                 // Sending fails if the handler has dropped the step.
@@ -156,6 +159,14 @@ fn judge(
     run: &Arc<Run>,
     result: Result<Response, Status>,
 ) -> Result<StoredResponse, Failure> {
+    // If the commit has succeeded after all, the write that ends this run finds its response.
+    if run.has_unresolved_commit() {
+        return Err(Failure::new(
+            Severity::Transient,
+            "it is not known whether its commit has succeeded".to_owned(),
+        ));
+    }
+
     let failure = match result {
         Ok(response)
             if response.kind == ResponseKind::Ok || context.is_marked_as_final(route.method, &response) =>
@@ -204,13 +215,18 @@ fn unmarked_error(tolerated: Option<&Failure>, text: &str) -> Failure {
 
     let mut failure = Failure::new(Severity::Transient, message).caused_by(cause);
     failure.step = tolerated.and_then(|failure| failure.step.clone());
+    failure.advice = tolerated.is_some_and(|failure| failure.severity == Severity::Recorded).then_some(
+        "the service of the step has recorded that error, so if it was an outage, give the step a new id (`--allow STEP --new-id`)",
+    );
     failure
 }
 
 /// A panic drops its step, which would otherwise look like the cause.
 fn handler_failed(of_step: Option<&Failure>, status: &Status) -> Failure {
-    if let Some(held) = of_step.filter(|failure| failure.severity == Severity::Held) {
-        return held.clone();
+    if let Some(lasting) =
+        of_step.filter(|failure| failure.severity == Severity::Held || failure.obstacle.is_some())
+    {
+        return lasting.clone();
     }
 
     let message = match status.reason() {

@@ -30,11 +30,15 @@ impl Obstructed<'_> {
     fn allow(&mut self, name: &str) -> Result<StepRow, String> {
         if self.stop.obstacle == Some(Obstacle::NewStep) {
             self.check_stopped_at(name, "new")?;
+            if self.steps.iter().any(|row| row.name == name) {
+                return Err(format!("step {name:?} is no longer new, so it needs no permission"));
+            }
+
             let row = StepRow::new(self.steps.len() as u32, name.to_owned(), self.key.step_id(name));
             return Ok(StepRow { is_optional: true, in_doubt_since: self.facts.gap_since, ..row });
         }
 
-        let row = self.refused_step(name)?;
+        let row = self.refused_step(name, &[Obstacle::Refused, Obstacle::OmittedCall])?;
         if row.call.is_some_and(|call| call.state == CallState::Interrupted) {
             return Err(format!(
                 "the service of step {name:?} has a record of its id, and would refuse it again; check also the providers that it calls, \
@@ -55,7 +59,7 @@ impl Obstructed<'_> {
 
         let number = match self.steps.iter().filter(has_record).find(|row| row.name == name) {
             Some(row) => row.number,
-            None => self.refused_step(name)?.number,
+            None => self.refused_step(name, &[Obstacle::Refused])?.number,
         };
         Ok(StepRow::new(number, name.to_owned(), id))
     }
@@ -92,8 +96,8 @@ impl Obstructed<'_> {
         Ok(Some(StepRow { accepts_dropped_fields: true, ..self.take(name)? }))
     }
 
-    fn refused_step(&mut self, name: &str) -> Result<StepRow, String> {
-        if self.stop.obstacle != Some(Obstacle::Refused) {
+    fn refused_step(&mut self, name: &str, obstacles: &[Obstacle]) -> Result<StepRow, String> {
+        if !self.stop.obstacle.is_some_and(|obstacle| obstacles.contains(&obstacle)) {
             return Err("its last run was not refused at a step, so it needs no permission".to_owned());
         }
         self.check_stopped_at(name, "refused")?;
@@ -109,15 +113,20 @@ impl Obstructed<'_> {
 
     fn check_stopped_at(&self, name: &str, kind: &str) -> Result<(), String> {
         match self.stop.step.as_deref().unwrap_or_default() {
-            stopped_at if stopped_at == name => Ok(()),
+            stopped_at if is_shown_as(name, stopped_at) => Ok(()),
             other => Err(format!("its {kind} step is {other:?}, and not {name:?}")),
         }
     }
 
     fn take(&mut self, name: &str) -> Result<StepRow, String> {
-        let index = self.steps.iter().position(|row| row.name == name);
+        let index = self.steps.iter().position(|row| is_shown_as(&row.name, name));
         index
             .map(|index| self.steps.swap_remove(index))
             .ok_or_else(|| format!("it has not begun a step {name:?}"))
     }
+}
+
+/// The end of a run is a text for people, in which PostgreSQL has a space for each NUL.
+fn is_shown_as(name: &str, shown: &str) -> bool {
+    name == shown || name.replace('\0', " ") == shown
 }

@@ -219,6 +219,7 @@ impl Context {
                 biased;
                 result = poll_fn(|cx| step.enter(self, || future.as_mut().poll(cx))) => Ok(result),
                 failure = self.interruption(name, timeout) => Err(failure),
+                never = step.run().show_activity() => match never {},
             }
         };
 

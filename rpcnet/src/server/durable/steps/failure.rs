@@ -13,13 +13,13 @@ use crate::{
 pub(crate) struct Failure {
     pub(crate) severity: Severity,
     pub(crate) step: Option<String>,
-    pub(super) obstacle: Option<Obstacle>,
+    pub(crate) obstacle: Option<Obstacle>,
     /// The text for callers. It contains no error of a step, which can name inner methods and hosts.
     pub(crate) message: String,
     /// The error of the step, for operators.
     pub(crate) cause: Option<String>,
-    /// The advice for a handler that has treated this failure as final.
-    pub(super) advice: Option<&'static str>,
+    /// The way out, for callers and for operators.
+    pub(crate) advice: Option<&'static str>,
 }
 
 /// The kinds of failures. If a run has several, it reports the first one of the last kind.
@@ -61,24 +61,37 @@ impl Failure {
 
     /// Returns the failure of a step whose keyed call has ended with `status`.
     pub(super) fn of_call(name: &str, status: &Status) -> Self {
-        let problem = match (status.reason(), status.code()) {
-            (Reason::DedupWindowExceeded, _) => {
-                "may have run, but its record is gone: it has passed its `window`, or was lost (after a restart or failover of a database \
-                 that loses no write, `lossless=true` in the URL of its store prevents this)"
-            }
-            (Reason::AlreadyCompleted, _) => "has run, but its response is gone",
+        let (problem, advice) = match (status.reason(), status.code()) {
+            (Reason::DedupWindowExceeded, _) => (
+                "may have run, but its record is gone",
+                Some(
+                    "it has passed its `window`, or was lost (after a restart or failover of a database that loses no write, \
+                     `lossless=true` in the URL of its store prevents this)",
+                ),
+            ),
+            (Reason::AlreadyCompleted, _) => ("has run, but its response is gone", None),
             (Reason::RequestIdReused, _) => {
-                "has other arguments than in an earlier run, and was not run again"
+                ("has other arguments than in an earlier run, and was not run again", None)
             }
-            (Reason::OutcomeUnknown, _) => {
-                "was interrupted at its service (if this lasts, check its data, or let its method run again)"
-            }
-            (Reason::RequestCancelled, _) => "has called a request that an operator has cancelled",
+            (Reason::OutcomeUnknown, _) => (
+                "was interrupted at its service",
+                Some("if this lasts, check its data, or let its method run again"),
+            ),
+            (Reason::RequestCancelled, _) => (
+                "has called a request that an operator has cancelled",
+                Some(
+                    "cancel this one too, or check the data and give the step a new id (`--allow STEP --new-id`)",
+                ),
+            ),
             (Reason::PermissionDenied, _) => {
-                "was denied; check `allow_steps` and the access rules of its server"
+                ("was denied", Some("check `allow_steps` and the access rules of its server"))
             }
-            (Reason::MessageTooLarge, _) => "has a message that is too large; see the log of the worker",
-            (_, Code::FailedPrecondition | Code::InvalidArgument) => "was refused; see the log of the worker",
+            (Reason::MessageTooLarge, _) => {
+                ("has a message that is too large; see the log of the worker", None)
+            }
+            (_, Code::FailedPrecondition | Code::InvalidArgument) => {
+                ("was refused; see the log of the worker", None)
+            }
             (_, code) => {
                 return Self::of_step(Severity::Transient, name, &format!("has no response ({code})"));
             }
@@ -89,7 +102,7 @@ impl Failure {
         let severity = if is_interrupted { Severity::Transient } else { Severity::Lasting };
 
         let obstacle = may_have_run_before(status).then_some(Obstacle::Refused);
-        Self { obstacle, ..Self::of_step(severity, name, problem) }
+        Self { obstacle, advice, ..Self::of_step(severity, name, problem) }
     }
 
     pub(crate) fn caused_by(self, cause: Option<String>) -> Self {
@@ -137,11 +150,7 @@ pub(crate) fn unreadable(step: Option<&str>, error: &CodecError) -> Failure {
     let data =
         step.map_or_else(|| "the stored arguments".to_owned(), |name| format!("the value of step {name:?}"));
 
-    // The rest of the text can quote values.
-    let text = error.to_string();
-    let field = if error.is_unknown_field() { text.split('`').nth(1) } else { None };
-
-    let (obstacle, message) = match field {
+    let (obstacle, message) = match error.unknown_name() {
         Some(field) => (
             Obstacle::DroppedField,
             format!(

@@ -15,7 +15,7 @@ use crate::{
     call::{
         Context, Request, Response,
         nested_outcome::Attempts,
-        step_call::{CallFuture, STEP, SendCall, StepCall, StepInvoker},
+        step_call::{CallFuture, STEP, SendCall, StepCall, StepInvoker, current_step},
         step_index,
     },
     idempotency::{CallState, Obstacle, StepCallMark, StepRow, StepValue, now},
@@ -66,7 +66,8 @@ enum CallEnd {
     Failed(Status),
     Succeeded,
     RecordedError,
-    /// The function has awaited something else after that error, such as a fallback, whose outcome is not known.
+    /// The function has awaited something else after that error, such as a fallback, whose outcome is not known. In a spawned task,
+    /// nothing would show that.
     HandledError,
 }
 
@@ -96,6 +97,10 @@ impl OpenStep {
 
     pub(super) fn id(&self) -> uuid::Uuid {
         self.0.row.id
+    }
+
+    pub(super) fn run(&self) -> &Run {
+        &self.0.run
     }
 
     /// Polls the function of the step. With a wrapper of its future, the compiler cannot prove `Send` for some closures of handlers.
@@ -183,9 +188,10 @@ impl Step {
                 Err(lacks_response(hidden.to_owned()))
             }
             (StepEnd::Value(_), None) if self.has_unanswered_call() => Err(Failure::blocked(
-                Obstacle::Refused,
+                Obstacle::OmittedCall,
                 name,
-                "has made no keyed call, but its earlier one has no response and may have taken effect; let the step make that call",
+                "has made no keyed call, but its earlier one has no response and may have taken effect; let the step make that call, or \
+                 check the data and allow the step (`--allow`)",
             )),
             (StepEnd::Value(value), _) => Ok(value),
         }
@@ -229,7 +235,7 @@ impl Step {
         let first_name = request.layout.and_then(|layout| layout.descriptor.aliases.first());
         let method = first_name.map_or(request.method, |name| MethodId::from_name(name)).to_bits();
 
-        let earlier_response = self.earlier_calls.response(method, request.layout);
+        let earlier_response = self.earlier_calls.response(self.run.request.request_id, method, &request);
         if request.request_id.is_none() {
             return self.call_without_id(request, earlier_response, send).await;
         }
@@ -251,6 +257,7 @@ impl Step {
             *end = match &result {
                 Ok(response) if response.kind == ResponseKind::Ok => CallEnd::Succeeded,
                 Ok(_) if was_rejected => CallEnd::Rejected,
+                Ok(_) if current_step().is_none() => CallEnd::HandledError,
                 Ok(_) => CallEnd::RecordedError,
                 Err(status) => CallEnd::Failed(status.clone()),
             };

@@ -37,9 +37,10 @@ pub(crate) struct Progress {
     /// The answers of `Context::patched` that no step has followed yet. Other code can still take the request over until then.
     new_patches: BTreeMap<String, bool>,
     changed: BTreeSet<usize>,
-    /// The steps of the last write, until the store has confirmed it.
+    /// The steps of the last writes, until they are on the disk.
     unconfirmed: BTreeSet<usize>,
     value_bytes: usize,
+    signs_of_life: usize,
     gap_since: Option<Instant>,
     failure: Option<Failure>,
     has_ended: bool,
@@ -92,9 +93,14 @@ impl Progress {
         !self.unreached.is_empty() && self.failure.is_none() && !self.has_ended
     }
 
-    /// Returns the number of reached steps, or `None` while a step runs. Until it stays the same, the handler can reach further ones.
-    pub(super) fn resting_point(&self) -> Option<usize> {
-        self.running.is_empty().then_some(self.reached.len())
+    /// Returns a number that rises while the handler can still reach further steps.
+    pub(super) fn activity(&self) -> usize {
+        self.reached.len() + self.signs_of_life
+    }
+
+    /// Notes that the handler still polls a step, or that one has ended.
+    pub(super) fn handle_sign_of_life(&mut self) {
+        self.signs_of_life += 1;
     }
 
     /// Starts a step that no run has begun.
@@ -222,6 +228,7 @@ impl Progress {
 
     pub(super) fn end_with_value(&mut self, index: usize, value: StepValue) -> Result<(), Status> {
         self.running.remove(&index);
+        self.handle_sign_of_life();
 
         let bytes = value.json.len();
         if self.value_bytes + bytes > VALUES_BYTES_MAX {
@@ -272,7 +279,7 @@ impl Progress {
             && failure.severity > Severity::Recorded
         {
             if failure.severity == Severity::Transient && failure.cause.is_some() {
-                failure.advice = Some(INSIDE_OK_ADVICE);
+                failure.advice.get_or_insert(INSIDE_OK_ADVICE);
             }
             return Err(failure.to_status());
         }
@@ -299,6 +306,10 @@ impl Progress {
     pub(crate) fn end(&mut self) -> bool {
         self.has_ended = true;
         !self.running.is_empty()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     fn first_unreached(&self) -> Option<&str> {

@@ -1,11 +1,11 @@
 //! One run of a durable request, as its handler sees it through its context.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{any::Any, convert::Infallible, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -97,6 +97,11 @@ impl Run {
         }
     }
 
+    /// Returns whether the handler has begun a commit whose result it has not learned.
+    pub(crate) fn has_unresolved_commit(&self) -> bool {
+        matches!(self.claimed.reported_outcome(), Some(RequestOutcome::Unknown))
+    }
+
     /// Changes the progress, and wakes the new steps that no longer have to wait.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> T {
         let mut progress = self.progress.lock();
@@ -142,7 +147,7 @@ impl Run {
     }
 
     async fn wait_for_branches(&self) {
-        let (mut unblocked, mut last_point) = {
+        let (mut unblocked, mut last_activity) = {
             let progress = self.progress.lock();
             if !progress.blocks_new_steps() {
                 return;
@@ -150,15 +155,23 @@ impl Run {
 
             let (sender, unblocked) = oneshot::channel();
             self.waiting_for_branches.lock().push(sender);
-            (unblocked, progress.resting_point())
+            (unblocked, progress.activity())
         };
 
         while timeout(BRANCH_WAIT_MAX, &mut unblocked).await.is_err() {
-            let point = self.progress.lock().resting_point();
-            if point.is_some() && point == last_point {
+            let activity = self.progress.lock().activity();
+            if std::mem::replace(&mut last_activity, activity) == activity {
                 return;
             }
-            last_point = point;
+        }
+    }
+
+    /// Keeps the new steps of other branches waiting for as long as the handler polls this future. A step in a stream that the handler
+    /// does not read would otherwise keep them waiting for ever.
+    pub(super) async fn show_activity(&self) -> Infallible {
+        loop {
+            sleep(BRANCH_WAIT_MAX / 2).await;
+            self.progress.lock().handle_sign_of_life();
         }
     }
 
@@ -167,8 +180,15 @@ impl Run {
         let (sender, written) = oneshot::channel();
         self.waiting_for_write.lock().push((urgency, sender));
         self.changed.notify_one();
+        if self.progress.lock().has_ended() {
+            return false;
+        }
 
-        written.await.is_ok()
+        tokio::select! {
+            biased;
+            written = written => written.is_ok(),
+            never = self.show_activity() => match never {},
+        }
     }
 
     /// Lets the writer store a new value, without a wait for that.
