@@ -20,8 +20,8 @@ use crate::{
     history::History,
 };
 
-/// No claim expires, also on a busy machine. A runner that finds a valid claim waits for one lease, so it is not longer.
-const STORE_SETTINGS: &str = "lease=10s&timeout=30s";
+/// No claim expires, also on a busy machine. Payment keeps one for as long as a charge is on hold.
+const STORE_SETTINGS: &str = "lease=30s&timeout=30s";
 
 /// The time in which the workers reach each state, also on a busy machine.
 const WAIT_MAX: Duration = Duration::from_secs(120);
