@@ -195,6 +195,6 @@ fn run_worker<T: Send>(work: impl AsyncFnOnce() -> T + Send) -> T {
 }
 
 async fn connect(postgres: &TestPostgres, namespace: &str) -> PostgresStore {
-    let url = format!("{}&namespace={namespace}&lease=1h&timeout=2min", postgres.url());
+    let url = format!("{}&namespace={namespace}&lease=1h&timeout=2min&may_lose_writes=true", postgres.url());
     PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap()
 }

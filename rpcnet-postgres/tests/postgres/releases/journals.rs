@@ -32,22 +32,46 @@ const LATER_TIME: u64 = 2;
 
 /// Retries the orders in `store`, which checkout and payment share. It must not report a loss since their first runs.
 pub(super) async fn check_retries(store: PostgresStore) {
-    let shop = TestShop::start(&store);
+    let shop = TestShop::start(&store).await;
 
     check_order_finishes(&shop, CHARGED_ORDER).await;
     check_order_finishes(&shop, UNANSWERED_ORDER_TO_FINISH).await;
     check_lost_charge_is_not_repeated(&shop).await;
 }
 
+/// Retries an order whose step `price` makes further calls after the recorded one, as a loop does.
+pub(super) async fn check_loop(store: PostgresStore) {
+    let shop = TestShop::start(&store).await;
+    shop.backend.further_prices.store(2, Relaxed);
+
+    let [cents, ..] = shop.place(None, CHARGED_ORDER).await.expect("the order can finish");
+    assert_eq!(cents, FIRST_CENTS + 2 * LATER_CENTS);
+}
+
+/// Retries an order, and returns whether it has got the recorded price.
+pub(super) async fn has_first_price(store: PostgresStore) -> bool {
+    let [cents, ..] =
+        TestShop::start(&store).await.place(None, CHARGED_ORDER).await.expect("the order can finish");
+    cents == FIRST_CENTS
+}
+
+/// Retries an order whose journal is lost.
+pub(super) async fn check_held(store: PostgresStore) {
+    let shop = TestShop::start(&store).await;
+
+    assert_needs_operator(&shop.place(None, CHARGED_ORDER).await.expect_err("the order is held"));
+    assert_eq!(shop.coupons_charges_and_parcels(), [0, 0, 0]);
+}
+
 /// Retries an order in a store that has lost writes since its first run.
 pub(super) async fn check_gap(store: PostgresStore) {
-    let shop = TestShop::start(&store);
+    let shop = TestShop::start(&store).await;
 
     for caller in CALLERS {
         assert_needs_operator(&shop.place(caller, CHARGED_ORDER).await.expect_err("the order is held"));
 
         // The parcel can have left during the gap, and the records of shipping are younger than that.
-        let state = Operator::new(&shop.checkout).release(caller, CHARGED_ORDER).await;
+        let state = shop.operator.release(caller, CHARGED_ORDER).await;
         assert_eq!(
             (state, shop.coupons_charges_and_parcels()),
             (Some(RequestState::Refused), [0, 0, 0]),
@@ -85,26 +109,29 @@ async fn check_lost_charge_is_not_repeated(shop: &TestShop) {
 /// Checkout, payment and shipping, each with its own server.
 struct TestShop {
     checkout: InProcessChannel,
+    operator: Operator,
     backend: Backend,
 }
 
 impl TestShop {
-    fn start(store: &PostgresStore) -> Self {
+    async fn start(store: &PostgresStore) -> Self {
         let serve = |builder: ServerBuilder| builder.in_process().expect("valid settings");
         let with_store = || Server::builder().store(store.clone());
 
         let backend = Backend::default();
         let payment = || PaymentServer::new(backend.clone());
 
-        let checkout = with_store().service(CheckoutServer::new(CheckoutService {
+        let checkout = CheckoutService {
             payment: PaymentClient::new(serve(with_store().service(payment()))),
             forgetful_payment: PaymentClient::new(serve(Server::builder().service(payment()))),
             shipping: ShippingClient::new(serve(
                 Server::builder().service(ShippingServer::new(backend.clone())),
             )),
             backend: backend.clone(),
-        }));
-        Self { checkout: serve(checkout), backend }
+        };
+        let checkout = || with_store().service(CheckoutServer::new(checkout.clone()));
+
+        Self { checkout: serve(checkout()), operator: Operator::start(checkout()).await, backend }
     }
 
     async fn place(&self, caller: Option<&str>, order: Uuid) -> Result<[u64; 4], CallError> {
@@ -112,7 +139,7 @@ impl TestShop {
     }
 
     fn coupons_charges_and_parcels(&self) -> [u64; 3] {
-        let Backend { coupons, charges, parcels } = &self.backend;
+        let Backend { coupons, charges, parcels, .. } = &self.backend;
         [coupons, charges, parcels].map(|count| count.load(Relaxed))
     }
 }
@@ -124,6 +151,7 @@ trait Checkout {
     async fn place(&self, ctx: Context, request_id: Uuid) -> Result<[u64; 4]>;
 }
 
+#[derive(Clone)]
 struct CheckoutService {
     payment: PaymentClient<InProcessChannel>,
     /// Has started without the records of the first runs.
@@ -143,7 +171,15 @@ impl Checkout for CheckoutService {
         let payment =
             if order == UNANSWERED_ORDER_TO_FINISH { &self.payment } else { &self.forgetful_payment };
 
-        let cents = ctx.run_step("price", |_| payment.price()).await?;
+        let add_prices = |_| async {
+            let mut cents = payment.price().await?;
+            for _ in 0..self.backend.further_prices.load(Relaxed) {
+                cents += payment.price().await?;
+            }
+            Ok::<_, CallError>(cents)
+        };
+
+        let cents = ctx.run_step("price", add_prices).await?;
         let coupon = ctx.run_step("coupon", issue_coupon).await?;
         let charge = ctx.run_step("charge", |id| payment.charge(id, cents, LATER_TIME)).await?;
         let parcel = ctx.run_step("ship", |id| self.shipping.ship(id)).await?;
@@ -169,6 +205,8 @@ struct Backend {
     coupons: Arc<AtomicU64>,
     charges: Arc<AtomicU64>,
     parcels: Arc<AtomicU64>,
+    /// The number of further calls in the step `price`.
+    further_prices: Arc<AtomicU64>,
 }
 
 impl Payment for Backend {

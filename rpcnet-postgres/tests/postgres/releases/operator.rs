@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rpcnet::{
-    CallError, CallOptions, Code, Identity, InProcessChannel, Reason,
+    CallError, CallOptions, Channel, Code, Identity, Reason, ServerBuilder,
     prelude::Uuid,
     requests::{RequestFilter, RequestInfo, RequestState, RequestsClient},
 };
@@ -30,11 +30,16 @@ pub(super) fn assert_needs_operator(error: &CallError) {
     );
 }
 
-pub(super) struct Operator(RequestsClient<InProcessChannel>);
+pub(super) struct Operator(RequestsClient<Channel>);
 
 impl Operator {
-    pub(super) fn new(checkout: &InProcessChannel) -> Self {
-        Self(RequestsClient::new(checkout.clone(), "Checkout"))
+    /// Starts a further worker of checkout, on a port at which an operator needs no access rule.
+    pub(super) async fn start(checkout: ServerBuilder) -> Self {
+        let server = checkout.bind("127.0.0.1:0").await.unwrap();
+        let channel = Channel::builder(server.local_addr()).connect_lazy();
+        tokio::spawn(server.serve());
+
+        Self(RequestsClient::new(channel.with(CallOptions::new().timeout(PATIENCE)), "Checkout"))
     }
 
     /// Retries a held order. Returns the state in which it stops next, or `None` if it finishes.

@@ -34,7 +34,7 @@ const ORDER_WITH_EXPIRED_LOG: Uuid = Uuid::from_u128(3);
 
 /// Retries the orders in `store`, which checkout and payment share.
 pub(super) async fn check_retries(store: PostgresStore) {
-    let shop = TestShop::start(&store);
+    let shop = TestShop::start(&store).await;
 
     check_orders_finish(&shop).await;
     check_lost_payments_are_not_repeated(&shop).await;
@@ -74,13 +74,14 @@ async fn check_lost_payments_are_not_repeated(shop: &TestShop) {
 /// Checkout, payment and shipping, each with its own server.
 struct TestShop {
     checkout: InProcessChannel,
+    operator: Operator,
     charges: Arc<AtomicU64>,
     parcels: Arc<AtomicU64>,
     shipping_store: ShippingStore,
 }
 
 impl TestShop {
-    fn start(store: &PostgresStore) -> Self {
+    async fn start(store: &PostgresStore) -> Self {
         let serve = |builder: ServerBuilder| builder.in_process().expect("valid settings");
         let with_store = || Server::builder().store(store.clone());
 
@@ -92,12 +93,20 @@ impl TestShop {
         let shipping = ShippingServer::new(ShippingService { parcels: Arc::clone(&parcels) });
         let shipping = Server::builder().store(shipping_store.clone()).service(shipping);
 
-        let checkout = with_store().service(CheckoutServer::new(CheckoutService {
+        let checkout = CheckoutService {
             payment: PaymentClient::new(serve(with_store().service(payment()))),
             forgetful_payment: PaymentClient::new(serve(Server::builder().service(payment()))),
             shipping: ShippingClient::new(serve(shipping)),
-        }));
-        Self { checkout: serve(checkout), charges, parcels, shipping_store }
+        };
+        let checkout = || with_store().service(CheckoutServer::new(checkout.clone()));
+
+        Self {
+            checkout: serve(checkout()),
+            operator: Operator::start(checkout()).await,
+            charges,
+            parcels,
+            shipping_store,
+        }
     }
 
     async fn place(&self, caller: Option<&str>, order: Uuid) -> Result<(u64, u64), CallError> {
@@ -110,7 +119,7 @@ impl TestShop {
         assert_needs_operator(&self.place(caller, order).await.expect_err("the order is held"));
         assert_eq!(self.charges_and_parcels(), before, "{caller:?} {order}");
 
-        Operator::new(&self.checkout).release(caller, order).await
+        self.operator.release(caller, order).await
     }
 
     fn charges_and_parcels(&self) -> (u64, u64) {
@@ -125,6 +134,7 @@ trait Checkout {
     async fn place(&self, ctx: Context, request_id: Uuid, cents: u64) -> Result<(u64, u64)>;
 }
 
+#[derive(Clone)]
 struct CheckoutService {
     payment: PaymentClient<InProcessChannel>,
     forgetful_payment: PaymentClient<InProcessChannel>,

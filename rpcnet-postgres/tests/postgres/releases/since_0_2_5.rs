@@ -58,6 +58,46 @@ async fn open_orders_of_90640fc8_continue_from_their_journals() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_recorded_response_answers_one_call_of_its_step() {
+    let postgres = restore("journals").await;
+    journals::check_loop(connect(&postgres, "journals").await).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_step_without_a_recorded_call_runs_before_the_steps_that_have_followed_it() {
+    let postgres = restore("journals").await;
+    postgres.sql(
+        r#"UPDATE rpcnet_journals.records SET response = decode(regexp_replace(encode(response, 'escape'),
+            '("name":"price"[^[]*"calls":\[)[^]]*', '\1', 'g'), 'escape') WHERE state = 'journal'"#,
+    );
+
+    assert!(!journals::has_first_price(connect(&postgres, "journals").await).await);
+}
+
+/// The step had not finished, so its other calls of the method can come first.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_recorded_response_of_an_unfinished_step_answers_only_its_own_arguments() {
+    let as_unfinished =
+        r#"regexp_replace(encode(response, 'escape'), '"is_unique":true', '"is_unique":false', 'g')"#;
+    let with_other_arguments = format!(
+        r#"regexp_replace({as_unfinished}, '"arguments":"[^"]*"', '"arguments":"{}"', 'g')"#,
+        rpcnet::prelude::Uuid::nil()
+    );
+
+    for (entry, is_recorded) in [(as_unfinished, true), (&with_other_arguments, false)] {
+        let postgres = restore("journals").await;
+        postgres.sql(&format!(
+            "UPDATE rpcnet_journals.records SET response = decode({entry}, 'escape') WHERE state = 'journal'"
+        ));
+
+        assert_eq!(journals::has_first_price(connect(&postgres, "journals").await).await, is_recorded);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn open_orders_of_90640fc8_continue_with_the_values_of_run_step() {
     let postgres = restore("steps").await;
     steps::check_retries(connect(&postgres, "steps").await, &read_fixture(RELEASE, "steps.txt")).await;

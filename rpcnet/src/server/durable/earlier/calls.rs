@@ -1,7 +1,10 @@
 //! The calls that a journal has recorded for a step without a value. Their services may have forgotten them.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::journal::Message;
 use crate::{
@@ -10,7 +13,6 @@ use crate::{
         json_form::{layout_of, to_json},
     },
     codec::{Codec, named_to_json},
-    descriptor::MethodLayout,
     idempotency::store::StoredResponse,
 };
 
@@ -21,9 +23,15 @@ pub(crate) struct EarlierCalls(pub(super) Vec<EarlierCall>);
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct EarlierCall {
     pub(super) method: u64,
+    /// The hash of its arguments, unless it is known to be the step's only call of that method.
+    #[serde(default)]
+    pub(super) arguments: Option<Uuid>,
     /// In the form of `StoredResponse::to_bytes`.
     pub(super) response: Option<Bytes>,
     pub(super) message: Option<Message>,
+    /// Whether this run of the step has got the response.
+    #[serde(skip)]
+    pub(super) is_used: AtomicBool,
 }
 
 impl EarlierCalls {
@@ -45,12 +53,24 @@ impl EarlierCalls {
         self.find(method).is_some_and(|call| call.response.is_some())
     }
 
-    /// Returns the recorded response of a method, if this version of it can read that.
-    pub(crate) fn response(&self, method: u64, layout: Option<&MethodLayout>) -> Option<Response> {
-        let response = StoredResponse::from_bytes(self.find(method)?.response.as_ref()?)?.to_response();
-        let is_readable =
-            layout.is_none_or(|layout| to_json(layout_of(layout, &response), &response.payload).is_some());
+    /// Returns the recorded response to a call of the request `request_id`, if this version of the method can read it.
+    ///
+    /// A step can have stopped after the first call of a loop. Its further calls are others, also if they poll with equal arguments.
+    pub(crate) fn response(&self, request_id: Uuid, method: u64, request: &Request) -> Option<Response> {
+        let call = self.find(method)?;
+        if call.arguments.is_some_and(|hash| hash != arguments_hash(request_id, request)) {
+            return None;
+        }
 
+        // A step has one keyed call, so a further one is its retry.
+        if call.is_used.swap(true, Relaxed) && request.request_id.is_none() {
+            return None;
+        }
+
+        let response = StoredResponse::from_bytes(call.response.as_ref()?)?.to_response();
+        let is_readable = request
+            .layout
+            .is_none_or(|layout| to_json(layout_of(layout, &response), &response.payload).is_some());
         is_readable.then_some(response)
     }
 
@@ -66,6 +86,16 @@ impl EarlierCalls {
     fn find(&self, method: u64) -> Option<&EarlierCall> {
         self.0.iter().find(|call| call.method == method)
     }
+}
+
+/// Returns the hash by which a journal identifies the arguments of a call.
+fn arguments_hash(request_id: Uuid, request: &Request) -> Uuid {
+    let message = request.arguments().to_contiguous();
+    let canonical = request.layout.and_then(|layout| layout.arguments.canonical_message(&message));
+    let caller = request.options.get_on_behalf_of().map_or("", |caller| caller.name());
+
+    let parts = [caller.as_bytes(), canonical.as_deref().unwrap_or(&message)];
+    parts.into_iter().fold(request_id, |hash, part| Uuid::new_v5(&hash, part))
 }
 
 /// Returns the recorded arguments in a form that the version of the method in `request` can send.

@@ -48,22 +48,25 @@ pub(crate) async fn convert(
     });
     let mut conversion = Conversion { rows: Vec::new(), gap_since, doubt };
 
-    for step in journal.steps {
+    let mut steps = journal.steps;
+    for step in &mut steps {
+        step.calls.retain(|call| call.sent_at.is_some() || call.response.is_some());
+    }
+
+    // Without a row, a step that has ended without a call would be a new one before the begun steps that follow it.
+    steps.truncate(steps.iter().rposition(has_begun).map_or(0, |last| last + 1));
+    for step in steps {
         conversion.add(request, step);
     }
     Ok(Some(conversion))
 }
 
 impl Conversion {
-    /// Adds a step, unless it has neither started nor got a response.
-    fn add(&mut self, request: RequestKey<'_>, mut step: Step) {
-        step.calls.retain(|call| call.sent_at.is_some() || call.response.is_some());
-        if step.calls.is_empty() && step.new_id.is_none() {
-            return;
-        }
-
+    fn add(&mut self, request: RequestKey<'_>, step: Step) {
         let id = step.new_id.unwrap_or_else(|| request.step_id(&step.name));
         let mut row = StepRow::new(self.rows.len() as u32, step.name.clone(), id);
+        row.is_optional = !has_begun(&step);
+
         let first_of = |kind| step.calls.iter().find(|call| call.id.kind == kind);
 
         row.value = first_of(CallKind::Future).and_then(value_of);
@@ -84,13 +87,14 @@ impl Conversion {
     /// Leaves out a method with several responses, because nothing shows which call gets which.
     fn calls_by_method(&mut self, step: Step) -> EarlierCalls {
         let mut by_method = BTreeMap::<_, Vec<_>>::new();
-        for Call { id, response, message, .. } in step.calls {
+        for Call { id, is_unique, response, message, .. } in step.calls {
             if id.kind != CallKind::Future && (response.is_some() || message.is_some()) {
-                by_method.entry(id.method).or_default().push(EarlierCall {
-                    method: id.method,
-                    response,
-                    message,
-                });
+                let has_any_arguments = is_unique || id.kind == CallKind::Keyed;
+                let arguments = (!has_any_arguments).then_some(id.arguments);
+
+                let call =
+                    EarlierCall { method: id.method, arguments, response, message, is_used: false.into() };
+                by_method.entry(id.method).or_default().push(call);
             }
         }
 
@@ -105,6 +109,10 @@ impl Conversion {
         }
         EarlierCalls(by_method.into_values().filter(|calls| calls.len() == 1).flatten().collect())
     }
+}
+
+fn has_begun(step: &Step) -> bool {
+    !step.calls.is_empty() || step.new_id.is_some()
 }
 
 fn value_of(function: &Call) -> Option<StepValue> {

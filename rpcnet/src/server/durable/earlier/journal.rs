@@ -55,6 +55,8 @@ pub(super) struct Step {
 #[derive(Debug, Deserialize)]
 pub(super) struct Call {
     pub(super) id: CallId,
+    /// Whether its step has finished without another call of the method. Only then do other arguments still mean this call.
+    pub(super) is_unique: bool,
     /// `Some` if the call may have taken effect.
     pub(super) sent_at: Option<UnixTime>,
     /// The last time at which its method or an operator has found that it had not.
@@ -68,6 +70,8 @@ pub(super) struct Call {
 pub(super) struct CallId {
     pub(super) kind: CallKind,
     pub(super) method: u64,
+    /// A hash of the arguments.
+    pub(super) arguments: Uuid,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
