@@ -114,6 +114,7 @@ struct Import {
     window_min: Duration,
     facts: ExportedFacts,
     started_at: i64,
+    has_gaps: bool,
     imported: Imported,
 }
 
@@ -126,6 +127,7 @@ impl Import {
             window_min: store.records.settings.window,
             facts,
             started_at: 0,
+            has_gaps: false,
             imported: Imported::default(),
         };
 
@@ -189,12 +191,12 @@ impl Import {
         let (state, response, journal) = match record.state {
             ExportedState::Responded(response) => ("responded", Some(response), None),
             ExportedState::ResponseDiscarded => ("responded", None, None),
-            ExportedState::Unfinished(journal) => ("unknown", None, journal),
+            ExportedState::Unfinished(journal) => ("unknown", None, Some(journal)),
         };
 
         // A fence contains the time of its claim, and counts as a write to the journal.
         let ended_at = self.time_of(record.age);
-        let written_at = journal.as_ref().map_or(ended_at, |journal| self.last_write_of(journal));
+        let written_at = journal.as_ref().map_or(ended_at, |journal| self.last_write_of(journal, ended_at));
 
         // With a window of minutes, the records could otherwise expire before the workers have started again.
         let kept_for = record.window.clamp(self.window_min, WINDOW_MAX).as_micros() as i64;
@@ -210,7 +212,8 @@ impl Import {
             response,
         };
 
-        if let Some(journal) = journal {
+        self.has_gaps |= journal.as_ref().is_some_and(|journal| journal.has_gap);
+        if let Some(journal) = journal.filter(|journal| !journal.entries.is_empty()) {
             self.imported.journals += 1;
             self.imported.journals_with_gap += u64::from(journal.has_gap);
 
@@ -230,8 +233,9 @@ impl Import {
 
     /// A journal has a gap unless its last write is after the last loss. The source has already decided that, and the clock of a worker
     /// must not change the result.
-    fn last_write_of(&self, journal: &ExportedJournal) -> i64 {
-        let written_at = journal.written_at_micros.try_into().unwrap_or(i64::MAX).min(self.started_at);
+    fn last_write_of(&self, journal: &ExportedJournal, ended_at: i64) -> i64 {
+        let written_at = journal.written_at_micros.and_then(|time| time.try_into().ok());
+        let written_at = written_at.unwrap_or(ended_at).min(self.started_at);
 
         if journal.has_gap { written_at.min(self.lost_at()) } else { written_at.max(self.lost_at() + 1) }
     }
@@ -266,7 +270,7 @@ impl Import {
     /// Returns the statements for the rows of `versions`. Without the note `expired`, the new value of `forgotten` would count as a loss.
     fn notes_sql(&self) -> String {
         let mut notes = Vec::new();
-        if self.facts.loss_age.is_some() || self.imported.journals_with_gap > 0 {
+        if self.facts.loss_age.is_some() || self.has_gaps {
             notes.push(format!("lost {}", self.lost_at()));
         }
         notes.extend(self.facts.owner.as_ref().map(|name| format!("owner {name}")));

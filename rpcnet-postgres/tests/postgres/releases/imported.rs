@@ -21,6 +21,7 @@ use super::{
 };
 
 const LAST_RELEASE: &str = "90640fc8";
+const TICKET: Uuid = Uuid::from_u128(1);
 
 fn sql(postgres: &TestPostgres, statements: &str) -> String {
     postgres.sql(&format!("SET search_path = rpcnet_{NAMESPACE}; {statements}"))
@@ -43,7 +44,9 @@ async fn records_since_92f950c_are_replayed() {
     for release in ["92f950c", "f9a3adc4", "17f69c7e", "f715cfd7", "71c31bd5", LAST_RELEASE] {
         for kind in KINDS {
             let namespace = format!("{kind:?}_{release}").to_lowercase();
-            let url = format!("{}&namespace={namespace}&timeout=2min", postgres.url());
+
+            // The records of 92f950c have no window of their own, and must not expire before the calls.
+            let url = format!("{}&namespace={namespace}&timeout=2min&window=99years", postgres.url());
 
             let imported = import(&TestSource::restore(kind, release, "records").url, &url).await.unwrap();
             assert_eq!(imported, Imported { records: 19, journals: 0, journals_with_gap: 0 }, "{namespace}");
@@ -135,6 +138,30 @@ async fn a_loss_of_the_source_holds_its_open_orders() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL and Redis"]
+async fn an_order_whose_whole_journal_was_lost_is_held() {
+    let (postgres, source) =
+        (TestPostgres::spawn(), TestSource::restore(Kind::Redis, LAST_RELEASE, "journals"));
+
+    // Redis has returned to a snapshot from just after the claims.
+    source.query::<()>(&["HSET", "{rpcnet}:meta", "history", "earlier"]);
+    for record in source.query::<Vec<String>>(&["ZRANGE", "{rpcnet}:journals", "0", "-1"]) {
+        let key = format!("{{rpcnet}}:r:{record}");
+        source
+            .query::<()>(&["DEL", &format!("{{rpcnet}}:r:{}", source.query::<String>(&["HGET", &key, "k"]))]);
+
+        let fields: Vec<String> = source.query(&["HKEYS", &key]);
+        for field in fields.iter().filter(|field| field.starts_with(['j', 'k', 'l', 'm'])) {
+            source.query::<()>(&["HDEL", &key, field]);
+        }
+        source.query::<()>(&["HSET", &key, "s", "0"]);
+    }
+
+    assert_eq!(source.import(&postgres).await.unwrap().journals, 0);
+    journals::check_held(connect(&postgres, NAMESPACE).await).await;
+}
+
 /// The journals of the fixtures have times of 2020, as if the clock of their worker were far behind that of Redis.
 #[tokio::test]
 #[ignore = "needs PostgreSQL and Redis"]
@@ -207,12 +234,14 @@ async fn the_cluster_of_the_source_owns_the_target() {
 #[rpc_trait]
 trait Tickets {
     /// Returns a new number in each run.
-    async fn issue(&self, _request_id: Uuid) -> rpcnet::Result<Uuid> {
+    async fn issue(&self, request_id: Uuid) -> rpcnet::Result<Uuid>;
+}
+
+impl Tickets for () {
+    async fn issue(&self, _: Uuid) -> rpcnet::Result<Uuid> {
         Ok(Uuid::new_v4())
     }
 }
-
-impl Tickets for () {}
 
 fn serve(store: impl RecordStore) -> TicketsClient<InProcessChannel> {
     TicketsClient::new(Server::builder().service(TicketsServer::new(())).store(store).in_process().unwrap())
@@ -225,12 +254,12 @@ async fn open(kind: Kind, source: &TestSource) -> Arc<dyn RecordStore> {
     }
 }
 
-/// Runs a worker that issues the tickets with the ids from 0, and stops it.
+/// Runs a worker that issues the tickets with the ids from 1, and stops it.
 fn issue_tickets(kind: Kind, source: &TestSource, count: u128) -> Vec<Uuid> {
     run_worker(async || {
         let tickets = serve(open(kind, source).await);
         let mut numbers = Vec::new();
-        for id in 0..count {
+        for id in 1..=count {
             numbers.push(tickets.issue(Uuid::from_u128(id)).await.unwrap());
         }
         numbers
@@ -254,7 +283,7 @@ async fn records_of_several_batches_keep_their_responses_ages_and_windows() {
         assert_eq!(source.import(&postgres).await.unwrap().records, 250);
 
         let tickets = serve(connect(&postgres, NAMESPACE).await);
-        for (id, number) in (0..).zip(numbers) {
+        for (id, number) in (1..).zip(numbers) {
             assert_eq!(tickets.issue(Uuid::from_u128(id)).await.unwrap(), number, "{kind:?}");
         }
 
@@ -323,10 +352,10 @@ async fn a_target_with_present_or_expired_records_is_refused() {
     let (postgres, source) =
         (TestPostgres::spawn(), TestSource::restore(Kind::Redb, LAST_RELEASE, "records"));
     let tickets = serve(connect(&postgres, NAMESPACE).await);
-    let number = tickets.issue(Uuid::nil()).await.unwrap();
+    let number = tickets.issue(TICKET).await.unwrap();
 
     assert!(matches!(source.import(&postgres).await, Err(ImportError::Used)));
-    assert_eq!(tickets.issue(Uuid::nil()).await.unwrap(), number);
+    assert_eq!(tickets.issue(TICKET).await.unwrap(), number);
 
     sql(&postgres, "UPDATE records SET check_at = now(), kept_for = '0'");
     let deadline = Instant::now() + Duration::from_secs(120);
@@ -344,7 +373,7 @@ async fn a_worker_that_has_opened_the_target_before_the_import_runs_nothing() {
     let tickets = serve(connect(&postgres, NAMESPACE).await);
     TestSource::restore(Kind::Redb, LAST_RELEASE, "records").import(&postgres).await.unwrap();
 
-    assert_eq!(tickets.issue(Uuid::nil()).await.unwrap_err().reason(), Some(Reason::StoreUnavailable));
+    assert_eq!(tickets.issue(TICKET).await.unwrap_err().reason(), Some(Reason::StoreUnavailable));
 }
 
 #[tokio::test]

@@ -55,31 +55,31 @@ pub enum ExportedState {
     /// It had a response, which is no longer stored.
     ResponseDiscarded,
     /// Its outcome is unknown, or it was running when its worker stopped.
-    Unfinished(Option<ExportedJournal>),
+    Unfinished(ExportedJournal),
 }
 
-/// The journal of steps that release 0.2.4 or 0.2.5 has written.
+/// The journal of steps that release 0.2.4 or 0.2.5 has written. Most unfinished requests have an empty one.
 #[derive(Debug)]
 pub struct ExportedJournal {
-    /// At least one entry, with its index.
+    /// The entries with their indexes.
     pub entries: Vec<(u16, Vec<u8>)>,
-    /// The time of the last write in Unix microseconds, by the clock of its worker. It is 0 if no entry is readable.
-    pub written_at_micros: u64,
+    /// The time of the last write in Unix microseconds, by the clock of its worker. It is `None` if no entry is readable.
+    pub written_at_micros: Option<u64>,
     /// Whether the store may have lost later writes.
     pub has_gap: bool,
 }
 
 impl ExportedJournal {
-    /// Returns `None` without entries. `lost_at_millis` is the Unix time of the store's last loss.
-    pub(super) fn new(entries: Vec<(u16, Vec<u8>)>, lost_at_millis: Option<u64>) -> Option<Self> {
-        let written_at_micros = entries.iter().map(|(_, entry)| written_at_micros(entry)).max()?;
-        let has_gap = lost_at_millis.is_some_and(|lost_at| lost_at >= written_at_micros / 1_000);
+    /// `lost_at_millis` is the Unix time of the store's last loss. An empty journal can have lost all its entries then.
+    pub(super) fn new(entries: Vec<(u16, Vec<u8>)>, lost_at_millis: Option<u64>) -> Self {
+        let written_at_micros = entries.iter().filter_map(|(_, entry)| written_at_micros(entry)).max();
+        let has_gap = lost_at_millis.is_some_and(|lost_at| lost_at >= written_at_micros.unwrap_or(0) / 1_000);
 
-        Some(Self { entries, written_at_micros, has_gap })
+        Self { entries, written_at_micros, has_gap }
     }
 }
 
-fn written_at_micros(entry: &[u8]) -> u64 {
+fn written_at_micros(entry: &[u8]) -> Option<u64> {
     #[derive(Deserialize)]
     struct Entry {
         header: Header,
@@ -90,8 +90,8 @@ fn written_at_micros(entry: &[u8]) -> u64 {
         written_at: u64,
     }
 
-    let json = entry.strip_prefix(Codec::JSON_PREFIX).unwrap_or_default();
-    serde_json::from_slice::<Entry>(json).map_or(0, |entry| entry.header.written_at)
+    let entry: Entry = serde_json::from_slice(entry.strip_prefix(Codec::JSON_PREFIX)?).ok()?;
+    Some(entry.header.written_at)
 }
 
 /// The reason why a store cannot be exported. No message contains a password.

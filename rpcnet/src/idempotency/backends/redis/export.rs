@@ -133,18 +133,23 @@ impl RedisExport {
         })
     }
 
-    fn take_journal(&self, fields: &mut Fields) -> Option<ExportedJournal> {
+    fn take_journal(&self, fields: &mut Fields) -> ExportedJournal {
         let index_of = |name: &str| name.strip_prefix('j')?.parse().ok();
         let entries = fields.0.extract_if(.., |name, _| index_of(name).is_some());
         let entries = entries.filter_map(|(name, entry)| Some((index_of(&name)?, entry))).collect();
-        let mut journal = ExportedJournal::new(entries, self.lost_at())?;
+        let mut journal = ExportedJournal::new(entries, self.lost_at());
 
         // Release 0.2.5 has noted the losses with each write, which needs no comparison of two clocks.
         if let Some(mark) = fields.text("l") {
             journal.has_gap = mark != self.meta.loss_mark();
+        } else if let ([], Some(fence), Some(lost_at)) =
+            (&*journal.entries, fields.number("n"), self.lost_at())
+        {
+            // After a loss, the fences continue at its time in microseconds.
+            journal.has_gap = fence / 1_000 < lost_at;
         }
         journal.has_gap |= self.runs_unrecorded();
-        Some(journal)
+        journal
     }
 
     /// Returns the time of the last loss. It is in the future while a former primary can still accept writes.
