@@ -334,10 +334,13 @@ async fn a_rerun_that_fails_early_does_not_deny_the_charge_of_an_earlier_run() {
     shop.client.rerun(ID).await.unwrap_err();
     shop.client.durable(other_id).await.unwrap_err();
 
-    for result in [shop.client.rerun(ID).await, shop.client.durable(other_id).await] {
-        let Err(CallError::OutcomeUnknown(status)) = result else { panic!("{result:?}") };
-        assert!(status.message().ends_with("the database is away"), "{status}");
-    }
+    let result = shop.client.rerun(ID).await;
+    let Err(CallError::OutcomeUnknown(status)) = result else { panic!("{result:?}") };
+    assert!(status.message().ends_with("the database is away"), "{status}");
+
+    // The stored error of a durable request can name inner services, so a retry does not get its text.
+    let result = shop.client.durable(other_id).await;
+    assert!(matches!(result, Err(CallError::OutcomeUnknown(_))), "{result:?}");
 }
 
 #[tokio::test(start_paused = true)]
