@@ -14,7 +14,7 @@ use rpcnet::{
     Reason,
     prelude::*,
     store::StoreError,
-    workspace::{CallState, RequestQuery, StepCallMark, StepRow, StepValue, StepWrite, WriteKind, Written},
+    workspace::{CallState, StepCallMark, StepRow, StepValue, StepWrite, WriteKind, Written},
 };
 use rpcnet_postgres::{PostgresStore, test_server::TestPostgres};
 
@@ -238,8 +238,7 @@ async fn a_late_or_repeated_write_removes_no_value_and_no_doubt_and_fails_after_
     worker.open_order(ID).await;
 
     let store = worker.durable_store();
-    let query = RequestQuery { cluster: "prod".into(), limit: 1, ..RequestQuery::default() };
-    let record = store.list(&query).await.unwrap()[0].position.record;
+    let record = worker.first_record().await;
     let fence = store.take(record).await.unwrap().unwrap().fence;
     let write = async |step: &StepRow| {
         store.write(&StepWrite { record, fence, steps: vec![step.clone()], kind: WriteKind::Progress }).await

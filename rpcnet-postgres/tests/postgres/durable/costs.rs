@@ -42,6 +42,17 @@ async fn count_background_blocks(postgres: &TestPostgres) -> u64 {
     postgres.sql(&blocks).parse().unwrap()
 }
 
+/// Returns the blocks of the next poll, which has a statement for each of three lanes of three methods.
+async fn count_poll_blocks(postgres: &TestPostgres) -> u64 {
+    let statements = statements_of(POLLS);
+    reset_counts(postgres);
+    wait_until(postgres, &format!("sum(calls) >= 9 FROM {statements}")).await;
+
+    let blocks =
+        format!("SELECT ceil(9 * sum(shared_blks_hit + shared_blks_read) / sum(calls)) FROM {statements}");
+    postgres.sql(&blocks).parse().unwrap()
+}
+
 /// Compares the blocks for some amount of data and for ten times as much. A larger index adds some blocks to each look-up.
 #[track_caller]
 fn assert_grows_at_most(factor: u64, work: &str, blocks: [u64; 2]) {
@@ -113,8 +124,10 @@ async fn long_test_12_000_steps_with_a_rerun_run_once_and_cost_ten_times_as_much
         let worker = Worker::start(&postgres.url()).await;
         reset_counts(&postgres);
 
-        worker.client.pack(ID, items, true).await.unwrap_err();
-        let sum = worker.client.pack(ID, items, true).await.unwrap();
+        // Each step waits for the database, and a busy machine needs minutes for all of them.
+        let client = worker.client.with(CallOptions::new().timeout(10 * PATIENCE));
+        assert_eq!(reason(client.pack(ID, items, true).await), Reason::StepIncomplete);
+        let sum = client.pack(ID, items, true).await.unwrap();
 
         assert_eq!((sum, worker.work_count()), ((1..=i64::from(items)).sum(), items));
         *blocks = count_blocks(&postgres, RUNS);
@@ -196,17 +209,15 @@ async fn long_test_idle_polls_do_not_grow_with_the_requests_that_finish_beside_a
         let _report = begin(&postgres, "REPEATABLE READ", "SELECT 1").await;
         add_finished_requests(&postgres, &mut first, finished).await;
 
-        // The first poll of a worker knows nothing of the table. Each poll has one statement per method and lane.
         let _idle = Worker::start(&postgres.url()).await;
-        let polls = statements_of(POLLS);
-        for count in [2, 10] {
-            reset_counts(&postgres);
-            wait_until(&postgres, &format!("sum(calls) >= {count} * 9 FROM {polls}")).await;
+        let mut polls = [0; 9];
+        for poll in &mut polls {
+            *poll = count_poll_blocks(&postgres).await;
         }
 
-        let mean =
-            format!("SELECT ceil(9 * sum(shared_blks_hit + shared_blks_read) / sum(calls)) FROM {polls}");
-        *blocks = postgres.sql(&mean).parse().unwrap();
+        // The first poll reads the whole index, and so does one in each 15 s.
+        polls.sort_unstable();
+        *blocks = polls[polls.len() / 2];
     }
     assert_grows_at_most(1, "idle poll", blocks);
 }

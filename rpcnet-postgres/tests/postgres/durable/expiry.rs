@@ -58,6 +58,31 @@ async fn a_longer_window_keeps_a_finished_request_longer() {
     assert_kept_for_a_day(&postgres).await;
 }
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_restore_counts_as_a_loss_for_the_journal_of_an_earlier_release_and_an_expiry_does_not() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    worker.open_order(ID).await;
+    let record = worker.first_record().await;
+
+    update(
+        &postgres,
+        "UPDATE rpcnet.record_store SET forgotten = now() - interval '2h'; \
+         UPDATE rpcnet.requests SET steps_in = 'adopted', opened_at = now() - interval '1h'",
+    );
+    for is_restored in [false, true] {
+        update(
+            &postgres,
+            "INSERT INTO rpcnet.records SELECT id, id, id, 0, 0, now(), now(), '0', false, 'unknown', NULL FROM gen_random_uuid() id",
+        );
+        wait_until(&postgres, "count(*) = 1 FROM rpcnet.records").await;
+
+        assert_eq!(worker.durable_store().read_journal(record).await.unwrap().may_lack_entries, is_restored);
+        worker.store.mark_restored().await.unwrap();
+    }
+}
+
 /// Adds requests of release 0.2.5 whose records have this state.
 fn add_earlier_requests(postgres: &TestPostgres, count: u32, state: &str, arguments: &str) {
     postgres.sql(&format!(

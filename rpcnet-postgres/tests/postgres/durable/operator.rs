@@ -241,11 +241,10 @@ async fn an_operator_allows_a_new_step() {
         let (mut worker, run) = deploy(&postgres).await;
         let blocked = run.step(name, 1).await;
         run.end(blocked);
-        let (obstacle, shown_name) = wait_for_obstacle(&postgres, &worker).await;
-        assert_eq!(obstacle, Obstacle::NewStep);
+        assert_eq!(wait_for_obstacle(&postgres, &worker).await, (Obstacle::NewStep, name.replace('\0', " ")));
 
         worker.requests.allow_step(ID, "pack").await.unwrap_err();
-        worker.requests.allow_step(ID, &shown_name).await.unwrap();
+        worker.requests.allow_step(ID, name).await.unwrap();
 
         let run = worker.next_run().await;
         assert_eq!(run.step(name, 2).await, Ok(2), "{name:?}");

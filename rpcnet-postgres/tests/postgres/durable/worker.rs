@@ -13,8 +13,8 @@ use rpcnet::{
     layer::AuthorizeLayer,
     prelude::*,
     requests::RequestsClient,
-    store::RecordStore,
-    workspace::{AnonymousCalls, DurableHost, DurableStore},
+    store::{RecordId, RecordStore},
+    workspace::{AnonymousCalls, DurableHost, DurableStore, RequestQuery},
 };
 use rpcnet_postgres::{
     PostgresStore,
@@ -182,6 +182,12 @@ impl Worker {
 
     pub(super) fn durable_store(&self) -> &dyn DurableStore {
         self.store.durable_requests().unwrap()
+    }
+
+    /// Returns the record of the oldest open request.
+    pub(super) async fn first_record(&self) -> RecordId {
+        let query = RequestQuery { cluster: "prod".into(), limit: 1, ..RequestQuery::default() };
+        self.durable_store().list(&query).await.unwrap()[0].position.record
     }
 
     /// Returns the number of items that it has packed, and of invoices that it has printed.
