@@ -2,6 +2,7 @@
 
 use rpcnet::prelude::*;
 use rpcnet_app::App;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::test_cluster::{Output, TestCluster, rpcnet};
@@ -15,6 +16,21 @@ const HOSTILE: &str = "\u{1b}[2J\u{202e}";
 trait Jobs {
     #[rpc(durable)]
     async fn translate(&self, ctx: Context, request_id: Uuid, text: String) -> rpcnet::Result<u128>;
+
+    /// Fails in its first run. Its later runs are those of a changed handler.
+    #[rpc(durable)]
+    async fn revise(&self, ctx: Context, request_id: Uuid, change: String) -> rpcnet::Result<()>;
+}
+
+#[derive(Serialize, Deserialize)]
+struct Quote {
+    cents: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct DiscountedQuote {
+    cents: u32,
+    discount: u32,
 }
 
 impl Jobs for () {
@@ -22,6 +38,24 @@ impl Jobs for () {
         let debit = ctx.run_step("debit", |_| async { rpcnet::Result::<_>::Ok(u128::MAX) }).await?;
         ctx.run_step("deliver", |_| async { Err::<(), _>(format!("no translator for {text}")) }).await?;
         Ok(debit)
+    }
+
+    async fn revise(&self, ctx: Context, _: Uuid, change: String) -> rpcnet::Result<()> {
+        let is_changed = |name| ctx.is_rerun() && change == name;
+
+        if is_changed("new step") {
+            ctx.run_infallible_step("check", |_| async {}).await?;
+        }
+        if is_changed("dropped field") {
+            ctx.run_infallible_step("quote", |_| async { Quote { cents: 5 } }).await?;
+        } else {
+            ctx.run_infallible_step("quote", |_| async { DiscountedQuote { cents: 5, discount: 1 } }).await?;
+        }
+        if !is_changed("removed step") {
+            let delivery = if ctx.is_rerun() { Ok(()) } else { Err("no editor") };
+            ctx.run_step("deliver", |_| async { delivery }).await?;
+        }
+        Ok(())
     }
 }
 
@@ -34,7 +68,7 @@ trait Images {
 
 impl Images for () {}
 
-/// Runs a worker that opens the jobs in `TEST_JOBS`.
+/// Runs a worker that opens the jobs in `TEST_JOBS`. With `TEST_CHANGE`, they are revisions.
 pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
     if kind == " with hidden texts" {
         rpcnet::hide_error_texts();
@@ -60,7 +94,11 @@ pub(crate) async fn run(kind: &str, stop: impl Future<Output = ()>) {
     let open_jobs = async move {
         let jobs = JobsClient::new(channel);
         for number in std::env::var("TEST_JOBS").unwrap().split(' ') {
-            jobs.translate(id(number).parse().unwrap(), format!("Welsh{HOSTILE}")).await.unwrap_err();
+            let id = id(number).parse().unwrap();
+            match std::env::var("TEST_CHANGE") {
+                Ok(change) => drop(jobs.revise(id, change).await.unwrap_err()),
+                Err(_) => drop(jobs.translate(id, format!("Welsh{HOSTILE}")).await.unwrap_err()),
+            }
         }
         println!("\nlistening {gossip} {rpc}");
     };
@@ -108,6 +146,32 @@ fn lists_shows_retries_and_cancels_a_job() {
     cluster.run(&["requests", "cancel", &id("3"), "--json"]).expect(2, &["is not open", r#"{"failure":"#]);
     cluster.run(&["requests", "list", "--method", "Job"]).expect(0, &["no worker serves `Job`"]);
     cluster.run(&["requests", "list", "--after", "page 2"]).expect(2, &["no position"]);
+}
+
+#[test]
+fn the_advised_command_finishes_a_job_whose_handler_has_changed() {
+    let first = &*id("1");
+
+    for (change, cause, permission, wrong_permission) in [
+        ("new step", r#"step "check" is new"#, "--allow='check'", "--accept-dropped-field"),
+        ("removed step", r#"step "deliver" was begun"#, "--skip='deliver'", "--skip=quote"),
+        ("dropped field", "the field `discount`", "--accept-dropped-field", "--allow=quote"),
+    ] {
+        let mut cluster = TestCluster::new();
+        let _worker = cluster.start_with("jobs-1", "jobs", |command| {
+            command.env("TEST_JOBS", "1").env("TEST_CHANGE", change).env_remove("RPCNET_STORE")
+        });
+
+        let advice = format!("rpcnet requests retry {first} {permission}");
+        cluster.wait_for(&["requests", "show", first], &[cause, "Deploy code", &advice]);
+        cluster.run(&["requests", "retry", first, wrong_permission]).expect(2, &["was not changed"]);
+
+        // A shell removes the quotes.
+        cluster
+            .run(&["requests", "retry", first, &permission.replace('\'', "")])
+            .expect(0, &["runs again now"]);
+        cluster.wait_for(&["requests", "list", "--json"], &[r#""requests":[]"#]);
+    }
 }
 
 #[test]
@@ -187,6 +251,9 @@ fn rejects_arguments_that_could_change_the_wrong_requests() {
         (&["cancel"], "<ID>"),
         (&["retry"], "<ID|--all>"),
         (&["retry", "--all", "--allow", "debit"], "cannot be used with"),
+        (&["retry", "--all", "--skip", "debit"], "cannot be used with"),
+        (&["retry", "--all", "--accept-dropped-field"], "cannot be used with"),
+        (&["retry", first, "--allow", "debit", "--skip", "deliver"], "cannot be used with"),
         (&["retry", first, "--state", "held"], "cannot be used with"),
         (&["retry", first, "--new-id"], "--allow"),
         (&["retry", "--all", "--new-id"], "cannot be used with"),
