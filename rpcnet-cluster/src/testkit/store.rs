@@ -70,7 +70,11 @@ struct Database {
 impl TestStore {
     /// Creates a further store beside [`TestCluster::store`], for example for another service. Clients tell stores apart by their names.
     pub fn new(name: &str) -> Self {
-        let mut table = MemoryRecords::new(MemoryRecords::LEASE);
+        Self::with_lease(name, MemoryRecords::LEASE)
+    }
+
+    fn with_lease(name: &str, lease: Duration) -> Self {
+        let mut table = MemoryRecords::new(lease);
         table.window = WINDOW_DEFAULT;
 
         let database = Database { table, latency: LATENCY_DEFAULT, is_stopped: false, owner: None };
@@ -87,7 +91,7 @@ impl TestStore {
     /// Creates a store that belongs to one worker, as a file does. Not part of the API.
     #[doc(hidden)]
     pub fn of_one_worker(name: &str) -> Self {
-        Self { is_shared: false, ..Self::new(name) }
+        Self { is_shared: false, ..Self::with_lease(name, MemoryRecords::ENDLESS_LEASE) }
     }
 
     /// Returns the connection of the process with this label, for a wiring that takes its store as an argument.

@@ -69,8 +69,13 @@ pub(super) fn describe_stop(stop: &Stop, is_step: bool) -> String {
     match (&stop.step, &stop.error) {
         (Some(step), Some(error)) if is_step && !is_public => format!("step {step:?}: {error}"),
         (_, Some(error)) if is_step || is_public => error.clone(),
-        (Some(step), _) => format!("its last run has stopped at step {step:?}"),
-        (None, _) => "it has no result yet".to_owned(),
+        (Some(step), _) => format!("its last run has stopped at step {step:?} (see the log of the worker)"),
+        (None, Some(_)) => {
+            "it has no result yet, because its last run has failed outside of a step (see the log of the worker; a refusal needs \
+             `Context::final_error`)"
+                .to_owned()
+        }
+        (None, None) => "it has no result yet".to_owned(),
     }
 }
 

@@ -14,9 +14,6 @@ use crate::idempotency::{
     },
 };
 
-/// A claim of this store never expires, because no other process can take it over.
-const LEASE: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
-
 /// The time between two comparisons with the limits. Each one reads all records.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,7 +27,7 @@ pub(crate) struct DevelopmentStore {
 
 impl DevelopmentStore {
     pub(crate) fn new(limits: CacheLimits, started_at: std::time::Instant) -> Self {
-        let mut records = MemoryRecords::new(LEASE);
+        let mut records = MemoryRecords::new(MemoryRecords::ENDLESS_LEASE);
         records.window = limits.window;
         // An earlier process can have had records.
         records.lost_at = Some(started_at.into());

@@ -67,6 +67,9 @@ impl MemoryRecords {
     /// The default lease of Redis and PostgreSQL.
     pub const LEASE: Duration = Duration::from_secs(3);
 
+    /// The lease in the store of one process, whose claims no other process can take over.
+    pub const ENDLESS_LEASE: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+
     /// Creates an empty store whose claims are valid for `lease` without a renewal.
     pub fn new(lease: Duration) -> Self {
         Self {
