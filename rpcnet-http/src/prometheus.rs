@@ -133,19 +133,15 @@ impl Exposition {
                 summaries.iter().map(|summary| (&summary.method, value(summary))),
             );
         };
-        gauge(
-            "rpc_open_requests",
-            "durable requests that are stored, and have no result",
-            |summary| summary.open,
-        );
+        gauge("rpc_open_requests", "durable requests that are stored, and have no result", |summary| {
+            summary.open
+        });
         gauge("rpc_open_requests_needing_operator", "open requests that are held or refused", |summary| {
             summary.needing_operator
         });
-        gauge(
-            "rpc_open_requests_oldest_age_seconds",
-            "the age of the oldest open request",
-            |summary| summary.oldest_age.as_secs(),
-        );
+        gauge("rpc_open_requests_oldest_age_seconds", "the age of the oldest open request", |summary| {
+            summary.oldest_age.as_secs()
+        });
     }
 
     fn stream_ends(&mut self) {

@@ -169,7 +169,8 @@ async fn no_backlog_grows_if_a_tenth_of_ten_slow_orders_per_second_fail_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ten_thousand_orders_that_fail_for_ever_back_off_and_delay_no_other_one() {
+#[ignore = "takes a minute"]
+async fn long_test_ten_thousand_orders_that_fail_for_ever_back_off_and_delay_no_other_one() {
     const ORDERS: u64 = 10_000;
 
     discard_other_logs();

@@ -38,8 +38,8 @@ fn the_book_lists_all_error_types() {
         .filter_map(|line| line.strip_prefix("pub enum ").or_else(|| line.strip_prefix("pub struct ")));
     let names = types.filter_map(|rest| rest.split([' ', '<', '(', ';']).next());
 
-    // The first two have their own section, and the other two are not part of the API.
-    let unlisted = ["CallError", "AppError", "DecodeError", "MessageError"];
+    // The first two have their own section, and the others are not part of the API.
+    let unlisted = ["CallError", "AppError", "DecodeError", "MessageError", "ExportError", "ImportError"];
     let is_listed = |name: &&str| name.ends_with("Error") && !unlisted.contains(name);
     let expected: BTreeSet<_> = names.filter(is_listed).collect();
     assert!(expected.len() > 10, "{expected:?}");

@@ -29,7 +29,7 @@ use crate::idempotency::{
     values::{CacheLimits, RecordId, StoreError},
 };
 
-pub(in crate::idempotency::backends) struct RedbExport {
+pub(crate) struct RedbExport {
     database: Database,
     window: Duration,
     /// The store's own clock, which has stopped with its worker.
@@ -42,9 +42,7 @@ pub(in crate::idempotency::backends) struct RedbExport {
 
 impl RedbExport {
     /// `location` is the path of the file, followed by the parameters of its URL.
-    pub(in crate::idempotency::backends) fn open(
-        location: &str,
-    ) -> Result<(Self, ExportedFacts), ExportError> {
+    pub(crate) fn open(location: &str) -> Result<(Self, ExportedFacts), ExportError> {
         let (path, window) = parse_location(location).map_err(ExportError::Url)?;
         let database = open_existing(Path::new(path))?;
 
@@ -66,9 +64,7 @@ impl RedbExport {
         Ok((Self { database, window, clock_millis, restored_at, next: Bound::Unbounded }, facts))
     }
 
-    pub(in crate::idempotency::backends) fn next_batch(
-        &mut self,
-    ) -> Result<Option<Vec<ExportedRecord>>, StoreError> {
+    pub(crate) fn next_batch(&mut self) -> Result<Option<Vec<ExportedRecord>>, StoreError> {
         let transaction = self.database.begin_read().map_err(RedbError::from)?;
 
         let rows = self.read_rows(&transaction)?;

@@ -27,7 +27,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// The sorted sets that together list all records.
 const LISTS: [&str; 2] = ["running", "ended"];
 
-pub(in crate::idempotency::backends) struct RedisExport {
+pub(crate) struct RedisExport {
     script: RecordScript,
     keys: Keys,
     /// The hash `meta` at the start. It changes with each operation of a worker.
@@ -40,9 +40,7 @@ pub(in crate::idempotency::backends) struct RedisExport {
 }
 
 impl RedisExport {
-    pub(in crate::idempotency::backends) async fn open(
-        url: &str,
-    ) -> Result<(Self, ExportedFacts), ExportError> {
+    pub(crate) async fn open(url: &str) -> Result<(Self, ExportedFacts), ExportError> {
         let mut settings = RedisSettings::default();
         let location = Location::parse_with_settings(url, &mut settings).map_err(ExportError::Url)?;
         settings.timeout = settings.timeout.max(TIMEOUT_MIN);
@@ -73,9 +71,7 @@ impl RedisExport {
         Ok((export, facts))
     }
 
-    pub(in crate::idempotency::backends) async fn next_batch(
-        &mut self,
-    ) -> Result<Option<Vec<ExportedRecord>>, ExportError> {
+    pub(crate) async fn next_batch(&mut self) -> Result<Option<Vec<ExportedRecord>>, ExportError> {
         while let [list, further_lists @ ..] = self.lists {
             let ids = self.keys.read_list(list, self.position).await?;
             if ids.is_empty() {

@@ -57,6 +57,7 @@ macro_rules! test_each_store {
         }
     )+};
 }
+use test_each_store;
 
 /// Runs `check` on a store with the records of `release`.
 async fn with_store(

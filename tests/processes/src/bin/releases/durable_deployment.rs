@@ -192,7 +192,7 @@ impl Shop<'_> {
     }
 
     fn upgrade_the_template(&mut self) -> Result<String> {
-        const HOLDS: [Hold; 3] = [Hold::Charge; 3];
+        const HOLDS: [Hold; 3] = [Hold::Provider; 3];
 
         let (released, [first, second]) = (&self.on_release(DURABLE), CHECKOUTS);
         self.apps.start(PAYMENTS[0], &self.on_release(JOURNAL))?;

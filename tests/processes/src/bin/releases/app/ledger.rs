@@ -71,6 +71,8 @@ impl Ledger {
 pub(crate) enum Hold {
     /// The card is charged, but checkout gets no response. Its keyed call is in doubt.
     Charge,
+    /// The card is charged, but the step of payment loses the response of the provider.
+    Provider,
     /// The charge is stored, and the function of the next step fails.
     Mail,
     /// The charge and the mail are stored, and shipping refuses the keyed call without running it.
@@ -78,6 +80,7 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
+    /// Those of a payment without a step.
     pub(crate) const ALL: [Self; 3] = [Self::Charge, Self::Mail, Self::Shipping];
 }
 

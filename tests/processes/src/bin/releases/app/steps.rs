@@ -107,7 +107,7 @@ impl PaymentService {
             let charge = self.0.charge(order, key)?;
 
             sleep(PROVIDER_LATENCY).await;
-            self.0.check_hold(order, Hold::Charge).map(|()| charge)
+            self.0.check_hold(order, Hold::Provider).map(|()| charge)
         };
         Ok(ctx.run_step("card", charge).await?)
     }

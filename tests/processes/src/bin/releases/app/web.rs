@@ -68,7 +68,7 @@ fn is_due_to_a_hold(error: &CallError<AppError>, ledger: &Ledger, order: Uuid) -
         // A checkout without steps returns `OutcomeUnknown` in a rerun. So does the release for a request that it may not run.
         _ => matches!(error.reason(), Some(Reason::StepIncomplete | Reason::OutcomeUnknown)),
     };
-    leaves_it_open && Hold::ALL.into_iter().any(|hold| ledger.is_held(order, hold))
+    leaves_it_open && Hold::ALL.into_iter().chain([Hold::Provider]).any(|hold| ledger.is_held(order, hold))
 }
 
 async fn join(tasks: JoinSet<Result<()>>) -> Result<()> {
