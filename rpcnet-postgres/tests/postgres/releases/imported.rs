@@ -125,7 +125,7 @@ async fn a_loss_of_the_source_holds_its_open_orders() {
             let (postgres, source) = (TestPostgres::spawn(), TestSource::restore(kind, release, "journals"));
             match kind {
                 Kind::Redb => {
-                    RedbStore::open(source.path(), CacheLimits::default()).unwrap().mark_restored().unwrap()
+                    RedbStore::open(source.path(), CacheLimits::default()).unwrap().mark_restored().unwrap();
                 }
                 // No worker has seen this restart.
                 Kind::Redis => source.query(&["HSET", "{rpcnet}:meta", "history", "earlier"]),
