@@ -81,7 +81,7 @@ impl Checkout for Till {
 }
 
 impl Till {
-    #[allow(clippy::collapsible_match, reason = "the book shows the `if`")]
+    #[expect(clippy::collapsible_match, reason = "the book shows the `if`")]
     async fn check_order(&self, ctx: &Context, version: Version) -> rpcnet::Result<()> {
         match version {
             Version::Inserted => ctx.run_step("check", |id| self.check(id)).await?,

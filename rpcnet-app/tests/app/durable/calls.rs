@@ -432,3 +432,35 @@ async fn an_order_finishes_without_an_operator_after_its_service_was_down_for_a_
         assert_eq!((store.open_requests(), services.0.lock().parcels), (0, 1));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_in_a_spawned_task_does_not_decline_an_order_whose_fallback_fails() {
+    let mut shop = Shop::start().await;
+    shop.deploy(|ctx, tiers, _| async move {
+        let charge = |id| async move {
+            let task = async move {
+                tiers.charge(id, DECLINED).await.unwrap_err();
+                sleep(SECOND).await;
+                provider_is_down().await
+            };
+            tokio::spawn(task).await.unwrap()
+        };
+        ctx.run_step("charge", charge).await.map_err(|_| ctx.final_error(ShopError::Declined))
+    })
+    .await;
+
+    assert_contains(shop.assert_continued(5).await, &[r#"step "charge""#, "inside `Ok`"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_omits_its_unanswered_call_can_be_allowed_but_gets_no_new_id() {
+    let mut shop = Shop::with_charge_in_doubt().await;
+    shop.deploy(|ctx, _, _| async move { Ok(ctx.run_infallible_step("charge", async |_| 0).await?) }).await;
+    shop.assert_waits(&["`--allow`"]).await;
+
+    let requests = shop.requests_as(OPERATOR).await;
+    assert_contains(requests.allow_step_with_new_id(ID, "charge").await.unwrap_err(), &["was not refused"]);
+
+    requests.allow_step(ID, "charge").await.unwrap();
+    shop.assert_finished_within(2 * SECOND).await;
+}

@@ -303,3 +303,16 @@ async fn a_loop_in_another_order_does_not_end_a_paid_order_as_declined() {
     shop.deploy(|ctx, tiers, _| charge_items(ctx, tiers, [TICKET, POSTER])).await;
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_at_a_new_step_keeps_its_obstacle() {
+    let (mut shop, requests) = Shop::secured_with_open_order().await;
+    shop.deploy(|ctx, tiers, cents| async move { Ok(order_with_fee(ctx, tiers, cents).await.unwrap()) })
+        .await;
+    shop.set_warehouse_down(false);
+    shop.assert_waits(&[r#"step "fee" is new"#]).await;
+
+    requests.allow_step(ID, "fee").await.unwrap();
+    shop.assert_finished_within(2 * SECOND).await;
+    shop.assert_books(&[5, 1], 1);
+}

@@ -1,5 +1,7 @@
 //! Orders whose handler commits its result.
 
+use rpcnet::store::{ClaimedRecord, RequestOutcome};
+
 use super::*;
 
 impl Shop {
@@ -84,6 +86,21 @@ async fn a_run_cannot_commit_before_it_has_reached_the_earlier_steps() {
     })
     .await;
     shop.assert_waits(&[r#"step "charge" was begun"#]).await;
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_result_of_a_handler_is_ignored_after_a_commit_with_an_unknown_outcome() {
+    let mut shop = Shop::start().await;
+    let store = shop.store.clone();
+    shop.deploy(move |ctx, _, _| {
+        ClaimedRecord::from_context(&ctx, &store).unwrap().report(RequestOutcome::Unknown);
+        async { Ok(9) }
+    })
+    .await;
+    assert_contains(shop.assert_continued(5).await, &["whether its commit has succeeded"]);
 
     shop.deploy(plain_order).await;
     shop.assert_finishes().await;

@@ -198,3 +198,19 @@ async fn a_name_that_is_used_twice_is_named() {
     shop.deploy(plain_order).await;
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_step_does_not_wait_for_ever_beside_a_step_that_is_not_polled() {
+    let mut shop = Shop::with_open_order().await;
+    shop.deploy(|ctx, tiers, _| async move {
+        let mut ship = Box::pin(ctx.run_step("ship", |id| tiers.ship(id)));
+        timeout(Duration::ZERO, &mut ship).await.unwrap_err();
+
+        Ok(ctx.run_step("fee", |id| tiers.charge(id, 1)).await?)
+    })
+    .await;
+    shop.assert_waits(&[r#"step "fee" is new"#]).await;
+
+    shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}

@@ -104,7 +104,7 @@ BEGIN
         RAISE 'the store was created anew' USING ERRCODE = 'RN001';
     ELSIF NOT v_is_claimed THEN
         RETURN coalesce((SELECT fence::text FROM rpcnet.records WHERE id = p_id AND token = p_token AND state = 'running'), 'exists');
-    ELSIF p_first_sent_at <= extract(epoch FROM v_store.forgotten) * 1000000 THEN
+    ELSIF p_adopts IS NULL AND p_first_sent_at <= extract(epoch FROM v_store.forgotten) * 1000000 THEN
         DELETE FROM rpcnet.records WHERE id = p_id;
         RETURN 'forgotten';
     END IF;
@@ -112,11 +112,12 @@ BEGIN
     -- These remain if somebody has deleted a request together with its record.
     DELETE FROM rpcnet.steps WHERE request = p_id AND p_adopts IS NULL;
 
+    -- The conversion of an adopted request keeps gap_since only if the store has lost writes since then.
     INSERT INTO rpcnet.requests
-        (id, cluster, method, method_id, request_id, caller, owner, identity, trace, arguments, opened_at, run_at, steps_in)
+        (id, cluster, method, method_id, request_id, caller, owner, identity, trace, arguments, opened_at, run_at, steps_in, gap_since)
         VALUES (
             p_id, p_cluster, p_method, p_method_id, p_request_id, p_caller, p_owner, p_identity, p_trace, p_arguments, v_opened_at,
-            v_now + p_lease, v_steps_in
+            v_now + p_lease, v_steps_in, CASE WHEN v_steps_in = 'adopted' THEN to_timestamp(p_first_sent_at / 1000000.0) END
         );
     RETURN v_fence::text;
 END $$;
@@ -222,7 +223,8 @@ DECLARE
 BEGIN
     IF v_result = 'stored' THEN
         UPDATE rpcnet.records SET check_at = rpcnet.pin() WHERE id = p_id AND check_at <> rpcnet.pin();
-        UPDATE rpcnet.requests SET steps_in = 'steps', gap_since = coalesce(gap_since, clock_timestamp() - p_gap_age),
+        UPDATE rpcnet.requests SET steps_in = 'steps',
+            gap_since = CASE WHEN p_gap_age IS NOT NULL THEN least(gap_since, clock_timestamp() - p_gap_age) END,
             accepts_dropped_fields = p_accepts_dropped_fields, run_at = CASE WHEN NOT p_holds THEN run_at END
             WHERE id = p_id;
     END IF;
@@ -284,6 +286,7 @@ CREATE FUNCTION rpcnet.claim_due(
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := clock_timestamp();
+    v_stop_at timestamptz;
     v_from timestamptz;
     v_to timestamptz;
     q rpcnet.requests;
@@ -302,7 +305,8 @@ BEGIN
             p_room := p_room - FOUND::integer;
 
             -- Many requests can be running or ended, and the claimed ones must start within their lease.
-            IF p_room = 0 OR clock_timestamp() > v_now + '100 ms' THEN
+            v_stop_at := coalesce(v_stop_at, clock_timestamp() + '100 ms');
+            IF p_room = 0 OR clock_timestamp() > v_stop_at THEN
                 last_row.looked_until := least(last_row.looked_until, greatest(q.run_at, p_since, 'epoch'));
                 EXIT search;
             END IF;

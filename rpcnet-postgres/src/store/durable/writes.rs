@@ -25,7 +25,7 @@ pub(super) async fn open(
     let mut may_have_run = false;
     let result = async {
         install(records).await?;
-        let first_sent_at = if adopts.is_none() { first_sent_at_sql(records, claim).await? } else { None };
+        let first_sent_at = first_sent_at_sql(records, claim).await?;
 
         let call = open_call(records, claim, request, adopts, first_sent_at);
         records.requests.unflushed.call(claim.record, &call, &mut may_have_run).await
@@ -49,7 +49,11 @@ async fn first_sent_at_sql(records: &Records, claim: &Claim) -> Result<Option<St
 
     let now: i64 = records.database.run(&format!("SELECT {NOW_MICROS}")).await?.try_get(0)?;
     let age = claim.first_attempt_age().unwrap_or_default().as_micros().try_into().unwrap_or(now);
-    Ok(Some(format!("CASE WHEN {} THEN 0 ELSE {} END", records.has_failed_over_sql(), now - age - 1)))
+    Ok(Some(format!(
+        "CASE WHEN {} THEN 0 ELSE {} END",
+        records.has_failed_over_sql(),
+        (now - age - 1).max(0)
+    )))
 }
 
 fn open_call(

@@ -34,7 +34,8 @@ const BELONGS: &str = "r.id = j.fingerprint AND r.fingerprint = j.value_fingerpr
 
 /// `has_failed_over` is the SQL condition for a failover that is not recorded as a loss yet.
 ///
-/// Only a method without `durable` has doubted its store. An adopted request has the time of its last claim in `opened_at`.
+/// Only a method without `durable` has doubted its store. An adopted request has the time of its last claim in `opened_at`, and
+/// that of its first attempt in `gap_since`.
 pub(in crate::store) async fn read(
     database: &Database,
     record: RecordId,
@@ -50,7 +51,7 @@ pub(in crate::store) async fn read(
              FROM {schema}.records j JOIN {schema}.records r ON {BELONGS} WHERE r.id = {id} AND j.id BETWEEN {} AND {}) j \
          LEFT JOIN {schema}.requests q ON q.id = {id}",
         last_loss_sql(schema),
-        micros_of("q.opened_at"),
+        micros_of("least(q.opened_at, q.gap_since)"),
         entry_id(record, 0),
         entry_id(record, u16::MAX),
         id = uuid(record.to_bits()),

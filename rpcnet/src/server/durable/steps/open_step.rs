@@ -178,6 +178,11 @@ impl Step {
             (StepEnd::Error(text), Some(CallEnd::RecordedError)) => {
                 Err(Failure::of_function(Severity::Recorded, name, text))
             }
+            (StepEnd::Error(text), Some(CallEnd::HandledError)) => {
+                let advice = "the step has awaited something after the recorded error of its call, or made the call in a spawned task; if \
+                              that error is a refusal, let the function of the step return it inside `Ok`";
+                Err(Failure { advice: Some(advice), ..lacks_response(text) })
+            }
             (StepEnd::Error(text), _) => Err(lacks_response(text)),
 
             (StepEnd::Value(_), Some(CallEnd::Failed(status))) => {
