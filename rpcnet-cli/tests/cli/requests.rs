@@ -163,7 +163,7 @@ fn the_advised_command_finishes_a_job_whose_handler_has_changed() {
         });
 
         let advice = format!("rpcnet requests retry {first} {permission}");
-        cluster.wait_for(&["requests", "show", first], &[cause, "Deploy code", &advice]);
+        cluster.wait_for(&["requests", "show", first], &[cause]).expect(0, &["Deploy code", &advice]);
         cluster.run(&["requests", "retry", first, wrong_permission]).expect(2, &["was not changed"]);
 
         // A shell removes the quotes.

@@ -176,7 +176,7 @@ fn advice(request: &RequestInfo) -> Option<String> {
             "a step that is not done may have had an effect, or still be running: check {} before you undo the request",
             units::list(in_doubt)
         )),
-        RequestState::Waiting => advice_for_other_code(request),
+        RequestState::Waiting | RequestState::Running => advice_for_other_code(request),
         _ => None,
     }
 }
