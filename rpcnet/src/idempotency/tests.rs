@@ -11,7 +11,9 @@ use super::{
     CacheLimits, HandoverQuery, IdempotencyCache, KeyedCall, KeyedCallAction, Turn, WhenFull,
     store::{
         Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture,
-        conformance::{OUTCOME_UNKNOWN, begin_call, begin_execution, keyed_call, now, replay, response},
+        conformance::{
+            OUTCOME_UNKNOWN, begin_call, begin_execution, keyed_call, now, replay, responded, response,
+        },
     },
 };
 use crate::{base::HandoverNote, prelude::*};
@@ -108,7 +110,7 @@ async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
     // A request with a record stays.
     let lease = begin_execution(&cache, &call_in_turn(1, 1)).await;
     assert!(query(&cache, 1, 2).await.has_record);
-    lease.finish(Ok(response(3))).await;
+    lease.finish(&responded(3)).await;
     assert!(query(&cache, 1, 3).await.has_record);
     assert_eq!(replay(&cache, &call_in_turn(1, 4)).await, Ok(response(3)));
 

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::{
     CacheLimits, CallOptions, Limits, MethodId, Response, ResponseKind, Status,
     codec::{Codec, Layout, MessageType, WireValue, reflect::Traceable},
-    idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, store::StoredResponse},
+    idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, RunEnd},
     wire::{CallHead, Connection, ConnectionOutput, Role},
 };
 
@@ -145,8 +145,8 @@ impl KeyedCallCache {
             turn: None,
         };
         let KeyedCallAction::Run(lease) = self.0.begin(now, &call) else { return false };
-        let response = StoredResponse::new(&Response::new(ResponseKind::Ok, arguments.clone()));
-        let finished = pin!(lease.finish(Ok(response))).poll(&mut Context::from_waker(Waker::noop()));
+        let end = RunEnd::Responded(Response::new(ResponseKind::Ok, arguments.clone()));
+        let finished = pin!(lease.finish(&end)).poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(finished, Poll::Ready(()), "the in-memory cache never waits");
         true
     }

@@ -31,7 +31,7 @@ pub struct Claim {
     pub former_fingerprint: Option<Fingerprint>,
     /// The key of the hashes above. It differs from that of the store if the store was created anew in the meantime.
     pub(crate) secret: HashSecret,
-    pub(crate) earlier_attempts: EarlierAttempts,
+    pub(crate) if_missing: IfMissing,
     pub(crate) received_at: Instant,
     /// For a retry: whether an earlier attempt may have reached another process.
     pub may_have_run_elsewhere: bool,
@@ -44,14 +44,15 @@ pub struct Claim {
     pub is_step: bool,
 }
 
-/// The attempts before a claim. They decide whether a request without a record counts as new.
+/// The treatment of a request without a record. With `rerun_on_unknown`, one that would be refused runs as a rerun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EarlierAttempts {
-    None,
-    /// The first one had this age when the call arrived. The request is new if the records reach back that far.
-    Since(Duration),
-    /// No missing record proves that the request is new.
-    OfUnknownAge,
+pub(crate) enum IfMissing {
+    /// It is new.
+    Create,
+    /// It is new if the records reach back this far from the arrival of the call.
+    CreateIfKnownFor(Duration),
+    /// It may have run.
+    Refuse,
 }
 
 impl Claim {
@@ -65,17 +66,17 @@ impl Claim {
     /// Call this after you have read the store's clock. An earlier result makes the first attempt look younger than a
     /// record that the store has removed, and the request runs twice.
     pub fn first_attempt_age(&self) -> Option<Duration> {
-        match self.earlier_attempts {
-            EarlierAttempts::None => None,
-            EarlierAttempts::Since(age) => Some(age.saturating_add(self.received_at.elapsed())),
-            EarlierAttempts::OfUnknownAge => Some(Duration::MAX),
+        match self.if_missing {
+            IfMissing::Create => None,
+            IfMissing::CreateIfKnownFor(age) => Some(age.saturating_add(self.received_at.elapsed())),
+            IfMissing::Refuse => Some(Duration::MAX),
         }
     }
 
     /// Notes that the request has a record. It must not run as a new one if the store loses that meanwhile.
     pub(crate) fn handle_record_found(&mut self) {
-        if self.earlier_attempts == EarlierAttempts::None {
-            self.earlier_attempts = EarlierAttempts::Since(Duration::ZERO);
+        if self.if_missing == IfMissing::Create {
+            self.if_missing = IfMissing::CreateIfKnownFor(Duration::ZERO);
         }
     }
 }

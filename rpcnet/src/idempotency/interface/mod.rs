@@ -10,7 +10,7 @@ mod request_rows;
 mod runs;
 mod step_rows;
 
-pub(super) use self::claim::EarlierAttempts;
+pub(super) use self::claim::IfMissing;
 #[cfg(feature = "redis")]
 pub(super) use self::record_store::FINISH_TIMEOUT_DEFAULT;
 pub use self::{

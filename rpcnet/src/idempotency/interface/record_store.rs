@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use super::{
-    claim::{Claim, ClaimResult, EarlierAttempts, RecordState},
+    claim::{Claim, ClaimResult, IfMissing, RecordState},
     durable_store::DurableStore,
     ownership::Ownership,
 };
@@ -71,7 +71,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
             let probe = Claim {
                 former_records: Vec::new(),
                 former_fingerprint: None,
-                earlier_attempts: EarlierAttempts::OfUnknownAge,
+                if_missing: IfMissing::Refuse,
                 may_have_run_elsewhere: true,
                 rerun_on_unknown: false,
                 ..*claim

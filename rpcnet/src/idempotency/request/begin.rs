@@ -5,6 +5,7 @@ use std::{collections::hash_map::Entry, sync::Arc, time::Instant};
 use super::{
     call::{KeyedCall, MovedRequest, SharedResult},
     lease::ExecutionLease,
+    local_entry::LocalEntry,
     pending_claim::PendingClaim,
     records::{Records, RecordsState},
     running_request::AttachedCall,
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::idempotency::{
     backends::table::KeyedLookup,
-    interface::{Claim, ClaimResult, EarlierAttempts},
+    interface::{Claim, ClaimResult, IfMissing},
     values::RecordId,
 };
 
@@ -52,9 +53,10 @@ pub(crate) fn begin_in_memory(
     }
 
     match found {
-        ClaimResult::Run { is_rerun, .. } => {
-            KeyedCallAction::Run(ExecutionLease::new(records, lookup.record, id, is_rerun))
-        }
+        ClaimResult::Run { is_rerun, .. } => KeyedCallAction::Run(ExecutionLease::in_memory(
+            LocalEntry::new(records, lookup.record, id),
+            is_rerun,
+        )),
         ClaimResult::InFlight { .. } => attach(records, &mut state, lookup.record),
         found => {
             drop(state);
@@ -72,7 +74,7 @@ pub(crate) fn begin_with_store(
 ) -> KeyedCallAction {
     let id = call.key.request_id;
     if let Some(moved) = &moved {
-        (claim.earlier_attempts, claim.may_have_run_elsewhere) = (EarlierAttempts::OfUnknownAge, true);
+        (claim.if_missing, claim.may_have_run_elsewhere) = (IfMissing::Refuse, true);
         // A client that can follow the note looks for the record instead.
         claim.rerun_on_unknown &= moved.note.is_none();
     }
@@ -85,8 +87,8 @@ pub(crate) fn begin_with_store(
         Entry::Occupied(_) => attach(records, &mut state, claim.record),
         Entry::Vacant(vacant) => {
             vacant.insert(claim.fingerprints());
-            let lease = ExecutionLease::new(records, claim.record, id, false);
-            let pending = PendingClaim::new(lease, claim, moved, call.rerun_on_unknown, call.retry.is_some());
+            let entry = LocalEntry::new(records, claim.record, id);
+            let pending = PendingClaim::new(entry, claim, moved, call.rerun_on_unknown, call.retry.is_some());
             KeyedCallAction::ClaimFromStore(Box::new(pending))
         }
     }

@@ -44,7 +44,7 @@ pub(crate) struct Turn {
     pub(crate) is_remote: bool,
 }
 
-/// A request that may have gone to another server. Without a record here, it counts as a retry that is older than the records.
+/// A request that may have gone to another server. Without a record here, it does not count as new.
 #[derive(Debug)]
 pub(crate) struct MovedRequest {
     /// The reply if there is no record. `None` if the client cannot follow a note.

@@ -9,6 +9,7 @@ use super::{
     call::{MovedRequest, SharedResult},
     former_records::{self, FormerRecordReader},
     lease::ExecutionLease,
+    local_entry::LocalEntry,
     statuses,
     value_forms::ValueForms,
 };
@@ -29,7 +30,7 @@ const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// for its result.
 #[derive(Debug)]
 pub(crate) struct PendingClaim {
-    lease: ExecutionLease,
+    entry: LocalEntry,
     claim: Claim,
     reader: Option<FormerRecordReader>,
     forms: Option<ValueForms>,
@@ -42,13 +43,13 @@ pub(crate) struct PendingClaim {
 
 impl PendingClaim {
     pub(super) fn new(
-        lease: ExecutionLease,
+        entry: LocalEntry,
         claim: Claim,
         moved: Option<MovedRequest>,
         may_rerun: bool,
         is_retry: bool,
     ) -> Self {
-        Self { lease, claim, reader: None, forms: None, moved, may_rerun, is_retry }
+        Self { entry, claim, reader: None, forms: None, moved, may_rerun, is_retry }
     }
 
     /// Extends the look-up to the records that earlier releases have stored. `message` contains the arguments of the call.
@@ -60,7 +61,7 @@ impl PendingClaim {
         message: &Bytes,
     ) {
         self.forms = Some(ValueForms::new(&method.arguments, message.clone()));
-        if self.lease.records.store.as_ref().is_some_and(|store| !store.may_have_former_records()) {
+        if self.entry.records.store.as_ref().is_some_and(|store| !store.may_have_former_records()) {
             return;
         }
 
@@ -95,12 +96,12 @@ impl PendingClaim {
 
     /// Ends the claim of a request that does not run, because of this reply of the store.
     pub(crate) fn refuse(self, found: ClaimResult) -> SharedResult {
-        finish_without_running(self.lease, self.moved, found)
+        finish_without_running(self.entry, self.moved, found)
     }
 
     /// Passes the result of a durable method to the repeats that wait in this process, and returns it.
     pub(crate) fn finish(self, result: SharedResult) -> SharedResult {
-        self.lease.finish_without_running(result)
+        self.entry.share(result)
     }
 
     /// Claims the request in the store. Returns the right to run it, or else the result of the call.
@@ -116,7 +117,7 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, reader, mut forms, moved, may_rerun, is_retry } = self;
+        let Self { entry, mut claim, reader, mut forms, moved, may_rerun, is_retry } = self;
         let (mut expired_at, mut has_record) = (None, false);
 
         // No attempt need have followed the query that has left a note, and a step marks each call that is in doubt. The note would
@@ -124,12 +125,12 @@ impl PendingClaim {
         let is_old_only_by_note = claim.is_step && moved.is_some() && !is_retry;
 
         // Each takeover first finds the record without changing it.
-        let defers_takeover = lease.records.is_shared();
+        let defers_takeover = entry.records.is_shared();
         claim.defers_takeover = defers_takeover;
 
         loop {
-            let store = lease.records.store.as_deref().expect("a pending claim has a store");
-            let health = &lease.records.store_health;
+            let store = entry.records.store.as_deref().expect("a pending claim has a store");
+            let health = &entry.records.store_health;
 
             let started_at = tokio::time::Instant::now();
             let result = match &reader {
@@ -156,29 +157,33 @@ impl PendingClaim {
                 Ok(ClaimResult::InFlight { retry_after }) => {
                     (expired_at, claim.defers_takeover) = (None, defers_takeover);
                     before_wait();
-                    lease.wait_for_holder(&mut claim, retry_after).await;
+                    claim.handle_record_found();
+                    entry.wait_for_holder(retry_after).await;
                 }
                 Ok(ClaimResult::OutcomeUnknown) if claim.defers_takeover => {
                     let found_at = *expired_at.get_or_insert_with(tokio::time::Instant::now);
-                    if lease.records.may_have_delayed_renewals(found_at) {
+                    if entry.records.may_have_delayed_renewals(found_at) {
                         before_wait();
-                        lease.wait_for_holder(&mut claim, RENEWAL_POLL_INTERVAL).await;
+                        claim.handle_record_found();
+                        entry.wait_for_holder(RENEWAL_POLL_INTERVAL).await;
                     } else {
                         claim.defers_takeover = false;
                     }
                 }
-                Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
+                Ok(ClaimResult::Run { fence, is_rerun }) => {
+                    return Ok(ExecutionLease::in_store(entry, fence, is_rerun));
+                }
                 // The request has started here, and has not ended, so also a moved request or a step runs again.
                 Ok(ClaimResult::OutcomeUnknown) if may_rerun && !claim.rerun_on_unknown => {
                     claim.rerun_on_unknown = true;
                 }
-                Ok(found) => return Err(finish_without_running(lease, moved, found)),
+                Ok(found) => return Err(finish_without_running(entry, moved, found)),
                 Err(error) => {
                     let may_have_run =
                         has_record || claim.first_attempt_age().is_some() && !is_old_only_by_note;
                     let executed = if may_have_run { Executed::Unknown } else { Executed::No };
-                    let status = lease.records.handle_store_error(&error, executed);
-                    return Err(lease.finish_without_running(Err(status)));
+                    let status = entry.records.handle_store_error(&error, executed);
+                    return Err(entry.share(Err(status)));
                 }
             }
         }
@@ -186,16 +191,16 @@ impl PendingClaim {
 }
 
 fn finish_without_running(
-    lease: ExecutionLease,
+    entry: LocalEntry,
     moved: Option<MovedRequest>,
     found: ClaimResult,
 ) -> SharedResult {
     if let (ClaimResult::MaybeForgotten, Some(note)) = (&found, moved.and_then(|moved| moved.note)) {
         // The waiting calls can have another turn.
-        drop(lease.finish_without_running(Err(statuses::original_rejected())));
+        drop(entry.share(Err(statuses::original_rejected())));
         return Err(note.into());
     }
 
-    let result = statuses::without_running(found, lease.request_id, None);
-    lease.finish_without_running(result)
+    let result = statuses::without_running(found, entry.request_id, None);
+    entry.share(result)
 }

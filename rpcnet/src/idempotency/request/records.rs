@@ -22,7 +22,7 @@ use crate::{
     call::RetryHistory,
     idempotency::{
         backends::table::{KeyedLookup, RecordTable},
-        interface::{Claim, ClaimResult, DurableStore, EarlierAttempts, RecordState, RecordStore},
+        interface::{Claim, ClaimResult, DurableStore, IfMissing, RecordState, RecordStore},
         values::{
             CacheLimits, Fingerprints, HashSecret, KeyedCallStats, RecordId, RequestKey, RequestOutcome,
             StoreError, WhenFull,
@@ -207,10 +207,12 @@ impl Records {
             former_records: Vec::new(),
             former_fingerprint: None,
             received_at: now.into(),
-            earlier_attempts: match call.retry {
-                None => EarlierAttempts::None,
-                Some(retry) if retry.is_older_than_clock => EarlierAttempts::OfUnknownAge,
-                Some(retry) => EarlierAttempts::Since(now.saturating_duration_since(retry.first_attempt_at)),
+            if_missing: match call.retry {
+                None => IfMissing::Create,
+                Some(retry) if retry.is_older_than_clock => IfMissing::Refuse,
+                Some(retry) => {
+                    IfMissing::CreateIfKnownFor(now.saturating_duration_since(retry.first_attempt_at))
+                }
             },
             may_have_run_elsewhere: call.retry.is_some_and(|retry| retry.may_have_run_elsewhere),
             rerun_on_unknown: call.reruns_without_record(),

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::error::StoreError;
 use crate::{
-    base::{AppError, Executed, ResponseKind, Status},
+    base::{AppError, ResponseKind},
     call::Response,
     codec::Codec,
 };
@@ -121,25 +121,6 @@ impl StoredResponse {
             _ => return None,
         };
         Some(Self { kind, bytes: Arc::from(bytes) })
-    }
-}
-
-impl RequestOutcome {
-    pub(crate) fn executed(&self) -> Executed {
-        match self {
-            Self::Responded(_) => Executed::Yes,
-            Self::Unknown => Executed::Unknown,
-            Self::NotExecuted => Executed::No,
-        }
-    }
-
-    /// Derives the outcome of a request from the result of its handler.
-    pub(crate) fn from_result(result: &Result<StoredResponse, &Status>) -> Self {
-        match result {
-            Ok(response) => RequestOutcome::Responded(response.clone()),
-            Err(status) if status.executed() == Executed::No => RequestOutcome::NotExecuted,
-            Err(_) => RequestOutcome::Unknown,
-        }
     }
 }
 

@@ -14,11 +14,11 @@ use crate::{
 /// The delay before a retry. HTTP clients retry status 503 themselves, and each retry runs the handler.
 const RERUN_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns how a run ends with an error that its handler has not committed, or the status that replaces this error.
+/// Returns how a run ends with an error that its handler has not committed. A status replaces an error that would mislead the caller.
 #[cold]
-pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response) -> Result<RunEnd, Status> {
-    if context.is_marked_as_final(route.method, error) {
-        return Ok(RunEnd::Decided);
+pub(super) fn end_with_error(route: &Route, context: &Context, error: Response) -> RunEnd {
+    if context.is_marked_as_final(route.method, &error) {
+        return RunEnd::Responded(error);
     }
 
     let is_not_executed = context.response_extras().is_not_executed;
@@ -27,20 +27,20 @@ pub(super) fn end_with_error(route: &Route, context: &Context, error: &Response)
 
     let cause = match missing {
         Some(MissingResult::UnansweredWrite) => "a nested call that may have run has no response",
-        _ if is_not_executed => return Ok(RunEnd::NotExecuted),
+        _ if is_not_executed => return RunEnd::NotExecuted(error),
         Some(MissingResult::EarlierCall) => "a nested call may have run in an earlier attempt",
-        _ if is_decided(route, error, missing) => return Ok(RunEnd::Decided),
+        _ if is_decided(route, &error, missing) => return RunEnd::Responded(error),
 
         // A step would store the error as its result, and never call again.
         _ if is_step => "the method has failed without `Context::final_error`",
-        _ if passes_on_refusal(context, missing) => return Ok(RunEnd::Undecided),
+        _ if passes_on_refusal(context, missing) => return RunEnd::Undecided(error),
         // Suppose that the first run has charged, and this one fails before it gets that receipt.
         _ if context.is_rerun() => {
             "an earlier run may have taken effect, and this one has failed without `Context::final_error`"
         }
-        _ => return Ok(RunEnd::Undecided),
+        _ => return RunEnd::Undecided(error),
     };
-    Err(without_result(route, is_step, cause, error))
+    RunEnd::Unknown(without_result(route, is_step, cause, &error))
 }
 
 /// Returns whether an unmarked error is the result of a request whose nested writes all have a known outcome.

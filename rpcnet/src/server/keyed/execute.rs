@@ -8,7 +8,7 @@ use super::error_end::end_with_error;
 use crate::{
     base::{Executed, FULL, Reason, ResponseKind, Status, scheduling::requeue},
     call::{Context, KeyedExecution, Response},
-    idempotency::{Alias, ExecutionLease, RunEnd, store::StoredResponse},
+    idempotency::{Alias, ExecutionLease, RunEnd, statuses::commit_unresolved, store::RequestOutcome},
     server::{
         admission::Admission,
         call::{execution::Execution, gateways::hidden_record_error},
@@ -48,63 +48,76 @@ pub(super) fn execute(
             Ok(()) => confirm_alias(alias).await,
             Err(refusal) => Err(refusal),
         };
-        let mut result = match &admitted {
-            Ok(true) => {
-                if lease.is_in_store() {
-                    // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
-                    requeue().await;
-                }
-                (&mut *execution).await
-            }
-            Ok(false) => Err(hidden_record_error().with_executed(Executed::No)),
-            Err(refusal) => Err(refusal.clone()),
-        };
 
-        let context = &execution.request.context;
-        let is_committed = lease.is_in_store() && Box::pin(lease.apply_report(context, &mut result)).await;
-        lease.end = if is_committed { RunEnd::Decided } else { end_of_run(&route, context, &mut result) };
-        mark_response(lease, context);
+        let end = match admitted {
+            Ok(true) if lease.is_in_store() => {
+                // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
+                requeue().await;
+
+                let result = (&mut *execution).await;
+                Box::pin(end_in_store(&route, &execution.request.context, lease, result)).await
+            }
+            Ok(true) => {
+                let result = (&mut *execution).await;
+                end_without_commit(&route, &execution.request.context, result)
+            }
+            Ok(false) if lease.is_rerun => RunEnd::Unknown(hidden_record_error()),
+            // It leaves no record here, but may have run at another port.
+            Ok(false) => RunEnd::Rejected(hidden_record_error()),
+            Err(refusal) => RunEnd::of_status(refusal, lease.is_rerun),
+        };
+        mark_response(&execution.request.context, &end, lease.is_rerun);
         drop(claimed.execution);
 
-        let result = result.map_err(|status| match status.reason() {
-            // Unchanged, so that the client continues with another server.
-            Reason::Draining => status,
-            _ => claimed.lease.rejected_status(status),
-        });
-        let stored = result.as_ref().map(StoredResponse::new);
         if claimed.lease.is_in_store() {
             // Boxed, so that a record in memory needs no room for the operations of a store.
-            Box::pin(claimed.lease.finish(stored)).await;
+            Box::pin(claimed.lease.finish(&end)).await;
         } else {
-            claimed.lease.complete(Instant::now().into_std(), stored);
+            claimed.lease.complete(Instant::now().into_std(), &end);
         }
-
-        // It has left no record here, but may have run at another port.
-        if matches!(admitted, Ok(false)) { Err(hidden_record_error()) } else { result }
+        end.into_result()
     }
 }
 
-/// Returns the end of a run without a commit. Replaces a result of the handler that would mislead its caller.
-#[inline]
-fn end_of_run(route: &Route, context: &Context, result: &mut Result<Response, Status>) -> RunEnd {
-    let may_end = context.running_request().map_or(Ok(()), KeyedExecution::check_may_end);
-    let end = may_end.and_then(|()| match result {
-        Ok(error) if error.kind != ResponseKind::Ok => end_with_error(route, context, error),
-        _ => Ok(RunEnd::Decided),
-    });
+/// Returns the end of a run whose handler can have completed its record in a transaction. That overrides its result.
+async fn end_in_store(
+    route: &Route,
+    context: &Context,
+    lease: &ExecutionLease,
+    result: Result<Response, Status>,
+) -> RunEnd {
+    let has_succeeded = matches!(&result, Ok(response) if response.kind == ResponseKind::Ok);
 
-    end.unwrap_or_else(|status| {
-        *result = Err(status);
-        RunEnd::Undecided
-    })
+    match lease.read_commit(context, has_succeeded).await {
+        Some(RequestOutcome::Responded(response)) => RunEnd::Committed(response.to_response()),
+        Some(RequestOutcome::Unknown) => RunEnd::Unknown(commit_unresolved(lease.request_id())),
+        Some(RequestOutcome::NotExecuted) => {
+            context.response_extras().is_not_executed = true;
+            end_without_commit(route, context, result)
+        }
+        None => end_without_commit(route, context, result),
+    }
+}
+
+#[inline]
+fn end_without_commit(route: &Route, context: &Context, result: Result<Response, Status>) -> RunEnd {
+    if let Some(Err(status)) = context.running_request().map(KeyedExecution::check_may_end) {
+        return RunEnd::Unknown(status);
+    }
+
+    match result {
+        Ok(response) if response.kind == ResponseKind::Ok => RunEnd::Responded(response),
+        Ok(error) => end_with_error(route, context, error),
+        Err(status) => RunEnd::of_status(status, context.is_rerun()),
+    }
 }
 
 /// Sets the mark of the response. A commit or `final_error` overrides that of `not_executed` or of a rollback.
 #[inline]
-fn mark_response(lease: &ExecutionLease, context: &Context) {
+fn mark_response(context: &Context, end: &RunEnd, is_rerun: bool) {
     let mut extras = context.response_extras();
-    extras.is_not_executed = lease.end == RunEnd::NotExecuted;
-    extras.follows_unknown_run |= lease.is_rerun;
+    extras.is_not_executed = matches!(end, RunEnd::NotExecuted(_));
+    extras.follows_unknown_run |= is_rerun;
 }
 
 /// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.

@@ -16,12 +16,12 @@ use crate::{
     call::{Context, Response, RetryHistory},
     codec::Codec,
     idempotency::{
-        CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction,
+        CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, RunEnd,
         store::{
             ClaimResult, RecordStore as _, RequestOutcome, StoredResponse,
             conformance::{
                 OUTCOME_UNKNOWN, REQUEST_ID_REUSED, begin_call, begin_execution, check_conformance,
-                keyed_call, now, replay, response, retry_from_another_process_is_rejected,
+                keyed_call, now, replay, responded, response, retry_from_another_process_is_rejected,
             },
         },
     },
@@ -65,7 +65,7 @@ async fn redb_passes_the_exported_checks() {
 async fn restart_keeps_responses_and_makes_running_requests_unknown() {
     let folder = temp_dir();
     let cache = cache_over(&open_store(&folder).expect("a new file"));
-    begin_execution(&cache, &keyed_call(1, b"5")).await.finish(Ok(response(3))).await;
+    begin_execution(&cache, &keyed_call(1, b"5")).await.finish(&responded(3)).await;
     simulate_crash(begin_execution(&cache, &keyed_call(2, b"5")).await);
     drop(cache);
     let cache = cache_over(&open_store(&folder).expect("the same file"));
@@ -84,15 +84,15 @@ fn simulate_crash(running: ExecutionLease) {
 async fn retry_of_a_call_that_ran_after_the_backup_is_rejected() {
     let folder = temp_dir();
     let store = open_store(&folder).expect("a new file");
-    begin_execution(&cache_over(&store), &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache_over(&store), &keyed_call(1, b"")).await.finish(&responded(1)).await;
     tokio::time::advance(Duration::from_secs(5)).await;
-    begin_execution(&cache_over(&store), &keyed_call(2, b"")).await.finish(Ok(response(2))).await;
+    begin_execution(&cache_over(&store), &keyed_call(2, b"")).await.finish(&responded(2)).await;
     drop(store);
     std::fs::copy(folder.path().join("records.redb"), folder.path().join("backup"))
         .expect("cannot copy the file");
     let store = open_store(&folder).expect("the same file");
     let first_attempt_at = now();
-    begin_execution(&cache_over(&store), &keyed_call(3, b"")).await.finish(Ok(response(3))).await;
+    begin_execution(&cache_over(&store), &keyed_call(3, b"")).await.finish(&responded(3)).await;
     drop(store);
     std::fs::copy(folder.path().join("backup"), folder.path().join("records.redb"))
         .expect("cannot copy the file");
@@ -139,7 +139,7 @@ async fn error_for_a_full_store_names_the_limits_of_the_store() {
         let mut next_id = 1;
         let error = loop {
             match begin_call(&cache, &keyed_call(next_id, b"")).await {
-                KeyedCallAction::Run(lease) => lease.finish(Ok(response(1))).await,
+                KeyedCallAction::Run(lease) => lease.finish(&responded(1)).await,
                 KeyedCallAction::Return(Err(status)) => break status.to_string(),
                 other => panic!("expected Run or an error, got {other:?}"),
             }
@@ -172,7 +172,7 @@ async fn a_rerun_stays_in_the_share_of_its_first_run() {
 async fn stats_count_records_and_bytes() {
     let folder = temp_dir();
     let store = open_store(&folder).expect("a new file");
-    begin_execution(&cache_over(&store), &keyed_call(1, b"")).await.finish(Ok(response(3))).await;
+    begin_execution(&cache_over(&store), &keyed_call(1, b"")).await.finish(&responded(3)).await;
     let stats = crate::store::RecordStore::stats(&store).expect("the store has statistics");
     assert_eq!((stats.entries, stats.response_bytes), (1, 4), "three bytes and the kind of the response");
 }
@@ -241,7 +241,7 @@ async fn response_recorded_by_the_handler_is_not_overwritten() {
     let cache = cache_over(&store);
     let lease = begin_execution(&cache, &keyed_call(1, b"")).await;
     pay(&store, &handler_context(&lease), true).expect("the record belongs to this execution");
-    lease.finish(Ok(response(3))).await;
+    lease.finish(&responded(3)).await;
     assert_eq!(
         replay(&cache, &keyed_call(1, b"")).await,
         Ok(payment_response()),
@@ -258,7 +258,7 @@ async fn complete_replaces_an_unknown_outcome() {
     let lease = begin_execution(&cache, &rerun).await;
     let context = handler_context(&lease);
     let panicked = Status::new(Reason::Panicked, Executed::Yes, "");
-    lease.finish(Err(&panicked)).await;
+    lease.finish(&RunEnd::of_status(panicked.clone(), false)).await;
     pay(&store, &context, true).expect("the record belongs to this execution");
     assert_eq!(replay(&cache, &rerun).await, Ok(payment_response()), "the request does not run again");
     let stats = crate::store::RecordStore::stats(&store).expect("the store has statistics");

@@ -25,7 +25,7 @@ use crate::{
             Claim, ClaimResult, RecordStore, RequestOutcome, StoreError,
             conformance::{
                 OUTCOME_UNKNOWN, begin_call, begin_execution, check_conformance, keyed_call, now, replay,
-                response,
+                responded, response,
             },
         },
     },
@@ -234,7 +234,7 @@ async fn repeat_waits_for_a_request_that_runs_on_another_server() {
         action = &mut waiting => panic!("the request is running on the other server: {action:?}"),
         () = wait_for_pending_commands(&one) => {}
     }
-    lease.finish(Ok(response(3))).await;
+    lease.finish(&responded(3)).await;
     assert!(matches!(waiting.await, Err(Ok(replayed)) if replayed == response(3)));
 }
 
@@ -275,7 +275,7 @@ async fn response_is_recorded_after_the_lease_has_expired() {
     let lease = begin_execution(&one, &keyed_call(1, b"")).await;
     tokio::time::advance(LEASE).await;
     assert_eq!(replay(&other, &keyed_call(1, b"")).await, OUTCOME_UNKNOWN);
-    lease.finish(Ok(response(3))).await;
+    lease.finish(&responded(3)).await;
     assert_eq!(replay(&other, &keyed_call(1, b"")).await, Ok(response(3)));
 }
 
@@ -374,8 +374,8 @@ async fn each_record_stays_for_its_own_window() {
     let long = cache_over(&redis.connect_store(with_window(3_600)).await);
     let short = cache_over(&redis.connect_store(with_window(10)).await);
 
-    begin_execution(&long, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
-    begin_execution(&short, &keyed_call(2, b"")).await.finish(Ok(response(2))).await;
+    begin_execution(&long, &keyed_call(1, b"")).await.finish(&responded(1)).await;
+    begin_execution(&short, &keyed_call(2, b"")).await.finish(&responded(2)).await;
 
     tokio::time::advance(Duration::from_secs(3_599)).await;
     assert_eq!(replay(&short, &keyed_call(1, b"")).await, Ok(response(1)));
@@ -401,7 +401,7 @@ async fn limits_recover_after_any_key_was_evicted() {
         let (cache, mut connection) = (cache_over(&store), connection_of(&store).await);
 
         for id in 1..=3 {
-            begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(150))).await;
+            begin_execution(&cache, &keyed_call(id, b"")).await.finish(&responded(150)).await;
         }
         simulate_crash(begin_execution(&cache, &keyed_call(4, b"")).await);
 
@@ -415,11 +415,11 @@ async fn limits_recover_after_any_key_was_evicted() {
         // The first round expires the lease, and the second one its record.
         for id in [5, 6] {
             tokio::time::advance(limits.window).await;
-            begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(150))).await;
+            begin_execution(&cache, &keyed_call(id, b"")).await.finish(&responded(150)).await;
         }
         for id in 7..=9 {
             tokio::time::advance(Duration::from_millis(1)).await;
-            begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(150))).await;
+            begin_execution(&cache, &keyed_call(id, b"")).await.finish(&responded(150)).await;
             assert_eq!(replay(&cache, &keyed_call(id, b"")).await, Ok(response(150)), "without {pattern}");
         }
     }
@@ -443,7 +443,7 @@ async fn unavailable_redis_rejects_requests_unless_configured_otherwise() {
         "an earlier attempt may have run"
     );
     let cache = cache_over(&lenient);
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(1)).await;
     let forgotten = Err((Reason::DedupWindowExceeded, Executed::Unknown));
     assert_eq!(replay(&cache, &retry_call(Duration::from_secs(1))).await, forgotten);
     let error =
@@ -458,7 +458,7 @@ async fn flushed_redis_rejects_retries_and_claims_with_the_old_secret() {
     let _frozen_time = freeze_time();
     let store = redis.connect_store(RedisSettings::default()).await;
     let cache = cache_over(&store);
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(1)).await;
     tokio::time::advance(Duration::from_secs(5)).await;
     let mut connection = connection_of(&store).await;
     let _: () = ::redis::cmd("FLUSHALL").query_async(&mut connection).await.expect("Redis is available");
@@ -544,7 +544,7 @@ async fn retry_of_a_call_that_may_have_run_unrecorded_is_rejected_while_redis_is
     let cache = cache_over(&redis.connect_store(settings).await);
     let retry = retry_call(Duration::from_secs(1));
     assert_eq!(replay(&cache, &retry).await, Err((Reason::DedupWindowExceeded, Executed::Unknown)));
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(1)).await;
     assert_eq!(replay(&cache, &retry).await, Ok(response(1)), "a retry with a record gets its response");
 }
 

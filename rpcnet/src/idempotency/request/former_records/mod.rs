@@ -28,7 +28,7 @@ use crate::{
     codec::original_message,
     descriptor::MethodLayout,
     idempotency::{
-        interface::{Claim, ClaimResult, EarlierAttempts, RecordState, RecordStore},
+        interface::{Claim, ClaimResult, IfMissing, RecordState, RecordStore},
         values::{Fingerprint, Fingerprints, HashSecret, RecordId, RequestKey, StoreError, StoredResponse},
     },
     transport::Identity,
@@ -118,7 +118,7 @@ impl FormerRecordReader {
             Some((codec, fingerprint, ClaimResult::OutcomeUnknown)) if claim.rerun_on_unknown => {
                 let mut rerun = claim.clone();
                 rerun.former_fingerprint = Some(fingerprint);
-                rerun.earlier_attempts = EarlierAttempts::OfUnknownAge;
+                rerun.if_missing = IfMissing::Refuse;
                 Ok(match store.claim(&rerun).await? {
                     // A custom store can ignore the former fingerprint.
                     ClaimResult::ArgumentsMismatch => ClaimResult::OutcomeUnknown,
@@ -145,7 +145,7 @@ impl FormerRecordReader {
             match self.find(store, claim, record).await? {
                 // The store then reports the execution as a rerun.
                 Some((.., ClaimResult::OutcomeUnknown)) if claim.rerun_on_unknown => {
-                    claim.earlier_attempts = EarlierAttempts::OfUnknownAge;
+                    claim.if_missing = IfMissing::Refuse;
                 }
                 Some((.., ClaimResult::Responded(_))) if !self.has_same_identity => {
                     return Ok(Some(ClaimResult::ResponseDiscarded));

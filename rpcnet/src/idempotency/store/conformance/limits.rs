@@ -12,11 +12,11 @@ async fn limits_are_enforced(open_cache: OpenCache<'_>) {
     limits.caller_percent = 100;
     let cache = open_cache(limits);
     let completed = Err((Reason::AlreadyCompleted, Executed::Yes));
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(70))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(70)).await;
     assert_eq!(replay(&cache, &keyed_call(1, b"")).await, completed, "the response was too large");
-    begin_execution(&cache, &keyed_call(2, b"")).await.finish(Ok(response(50))).await;
+    begin_execution(&cache, &keyed_call(2, b"")).await.finish(&responded(50)).await;
     tokio::time::advance(Duration::from_secs(1)).await;
-    begin_execution(&cache, &keyed_call(3, b"")).await.finish(Ok(response(55))).await;
+    begin_execution(&cache, &keyed_call(3, b"")).await.finish(&responded(55)).await;
     assert_eq!(replay(&cache, &keyed_call(2, b"")).await, completed, "the oldest response was discarded");
     assert_eq!(replay(&cache, &keyed_call(3, b"")).await, Ok(response(55)));
     let full = Err((Reason::Overloaded, Executed::No));
@@ -28,7 +28,7 @@ async fn each_caller_has_a_share_and_anonymous_callers_have_one_together(open_ca
     let (alice, bob) = (Identity::new("alice"), Identity::new("bob"));
     for caller in [None, Some(&alice), Some(&bob)] {
         for id in 10..12 {
-            begin_execution(&cache, &call_by(caller, id)).await.finish(Ok(response(1))).await;
+            begin_execution(&cache, &call_by(caller, id)).await.finish(&responded(1)).await;
         }
         let full = Err((Reason::Overloaded, Executed::No));
         assert_eq!(
@@ -45,7 +45,7 @@ async fn retry_after_the_window_is_rejected(open_cache: OpenCache<'_>) {
     tokio::time::advance(Duration::from_secs(5)).await;
     let first_attempt_at = now();
     tokio::time::advance(Duration::from_secs(1)).await;
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(1)).await;
     tokio::time::advance(Duration::from_secs(9)).await;
     assert_eq!(replay(&cache, &keyed_call(1, b"")).await, Ok(response(1)));
     tokio::time::advance(Duration::from_secs(2)).await;
@@ -70,10 +70,10 @@ async fn waiting_for_the_store_does_not_make_a_retry_look_younger(open_cache: Op
         may_have_run_elsewhere: false,
         is_older_than_clock: false,
     });
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(1)).await;
     tokio::time::advance(2 * CacheLimits::default().window).await;
     // The next claim removes the expired record.
-    begin_execution(&cache, &keyed_call(2, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(2, b"")).await.finish(&responded(1)).await;
     let mut action = cache.begin(now(), &KeyedCall { retry, ..keyed_call(1, b"") });
     if let KeyedCallAction::ClaimFromStore(pending_claim) = action {
         tokio::time::advance(Duration::from_millis(5)).await;
@@ -93,10 +93,10 @@ async fn best_effort_removes_the_callers_own_oldest_record(open_cache: OpenCache
     let cache = open_cache(limits);
     let alice = Identity::new("alice");
     let call_by_alice = |id| call_by(Some(&alice), id);
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(1)).await;
     for id in 10..13 {
         tokio::time::advance(Duration::from_secs(1)).await;
-        begin_execution(&cache, &call_by_alice(id)).await.finish(Ok(response(1))).await;
+        begin_execution(&cache, &call_by_alice(id)).await.finish(&responded(1)).await;
     }
     assert_eq!(
         replay(&cache, &keyed_call(1, b"")).await,
@@ -113,10 +113,10 @@ async fn caller_with_the_most_bytes_loses_responses_first(open_cache: OpenCache<
     let cache = open_cache(limits);
     let alice = Identity::new("alice");
     let call_by_alice = |id| call_by(Some(&alice), id);
-    begin_execution(&cache, &call_by_alice(1)).await.finish(Ok(response(20))).await;
+    begin_execution(&cache, &call_by_alice(1)).await.finish(&responded(20)).await;
     for id in 2..5 {
         tokio::time::advance(Duration::from_secs(1)).await;
-        begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(30))).await;
+        begin_execution(&cache, &keyed_call(id, b"")).await.finish(&responded(30)).await;
     }
     let completed = Err((Reason::AlreadyCompleted, Executed::Yes));
     assert_eq!(
@@ -138,7 +138,7 @@ async fn make_calls(
     let (caller, mut accepted) = (Identity::new(caller), 0);
     for id in ids {
         let KeyedCallAction::Run(lease) = begin_call(cache, &call_by(Some(&caller), id)).await else { break };
-        lease.finish(Ok(response(bytes))).await;
+        lease.finish(&responded(bytes)).await;
         tokio::time::advance(Duration::from_secs(1)).await;
         accepted += 1;
     }
@@ -246,7 +246,9 @@ mod memory {
         for (per_second, bytes) in [(100, 2048), (1000, 100)] {
             let (cache, response) = (open_cache(CacheLimits::default()), response(bytes));
             for id in 0..300 * per_second {
-                begin_execution(&cache, &keyed_call(id, b"")).await.complete(now(), Ok(response.clone()));
+                begin_execution(&cache, &keyed_call(id, b""))
+                    .await
+                    .complete(now(), &RunEnd::Responded(response.to_response()));
             }
             assert_eq!(replay(&cache, &keyed_call(0, b"")).await, Ok(response));
         }

@@ -9,7 +9,7 @@ use std::{
 use redb::{Database, StorageBackend, backends::FileBackend};
 
 use super::{cache_over, open_store, temp_dir};
-use crate::idempotency::store::conformance::{begin_execution, keyed_call, replay, response};
+use crate::idempotency::store::conformance::{begin_execution, keyed_call, replay, responded, response};
 
 const FILE_NAME: &str = "records.redb";
 const PAGE_BYTES: usize = 4_096;
@@ -68,7 +68,7 @@ async fn zeroed_page_causes_an_error_or_loses_no_record() {
 
     let cache = cache_over(&open_store(&folder).unwrap());
     for id in 1..=3 {
-        begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(3))).await;
+        begin_execution(&cache, &keyed_call(id, b"")).await.finish(&responded(3)).await;
     }
     drop(cache);
 

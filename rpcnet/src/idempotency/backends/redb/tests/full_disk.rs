@@ -16,7 +16,7 @@ use crate::{
     idempotency::{
         CacheLimits,
         store::RecordStore as _,
-        store::conformance::{OUTCOME_UNKNOWN, begin_execution, keyed_call, replay, response},
+        store::conformance::{OUTCOME_UNKNOWN, begin_execution, keyed_call, replay, responded, response},
     },
 };
 
@@ -68,12 +68,12 @@ async fn full_disk_rejects_new_requests_until_the_store_is_reopened() {
     let disk = TestDisk::default();
     let store = disk.open_store();
     let cache = cache_over(&store);
-    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(3))).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(&responded(3)).await;
     let lease = begin_execution(&cache, &keyed_call(2, b"")).await;
     disk.is_full.store(true, Ordering::SeqCst);
     let unavailable = Err((Reason::StoreUnavailable, Executed::No));
     assert_eq!(replay(&cache, &keyed_call(3, b"")).await, unavailable);
-    lease.finish(Ok(response(3))).await;
+    lease.finish(&responded(3)).await;
     disk.is_full.store(false, Ordering::SeqCst);
     store.check_health().await.expect_err("the store must be reopened");
     assert_eq!(replay(&cache, &keyed_call(3, b"")).await, unavailable, "the store must be reopened");
