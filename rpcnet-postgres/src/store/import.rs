@@ -13,7 +13,7 @@ use rpcnet::{
 };
 use sqlx::{AssertSqlSafe, Executor, Postgres, Row, Transaction, postgres::PgRow};
 
-use super::{PostgresSettings, PostgresStore};
+use super::{PostgresSettings, PostgresStore, earlier::journal_entry_id, ownership::name_sql};
 use crate::{
     error::{DatabaseError, within},
     sql::{NOW_MICROS, text},
@@ -144,19 +144,14 @@ impl Import {
 
     async fn check_unused(&mut self) -> Result<(), ImportError> {
         let schema = self.schema.clone();
-        let name_in = |fact| {
-            format!(
-                "(SELECT max(substr(part, length('{fact} ') + 1)) FROM {schema}.versions WHERE part LIKE '{fact} %')"
-            )
-        };
 
         // The note `expired` shows records that are gone. The import would set `forgotten` back to before their end.
         let statement = format!(
             "SELECT uuid_send(secret) AS secret, to_regclass('{schema}.requests') IS NOT NULL AS can_have_requests, \
              EXISTS (TABLE {schema}.records) OR EXISTS (SELECT FROM {schema}.versions WHERE part LIKE 'expired %') AS is_used, \
              coalesce({}, {}) AS owner FROM {schema}.record_store",
-            name_in("owner"),
-            name_in("cluster"),
+            name_sql(&schema, "owner"),
+            name_sql(&schema, "cluster"),
         );
         let row = self.fetch(statement).await?;
 
@@ -218,7 +213,7 @@ impl Import {
             self.imported.journals_with_gap += u64::from(journal.has_gap);
 
             rows.extend(journal.entries.into_iter().map(|(index, entry)| RecordRow {
-                hashes: [!id & !u128::from(u16::MAX) | u128::from(index), id, record.fingerprint],
+                hashes: [journal_entry_id(record.id, index), id, record.fingerprint],
                 token: written_at,
                 is_rerun: false,
                 state: "journal",

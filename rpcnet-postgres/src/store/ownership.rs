@@ -41,7 +41,7 @@ pub(super) async fn claim(
 }
 
 /// Returns the expression for the name in the row `FACT NAME`. It is NULL without one.
-fn name_sql(schema: &str, fact: &str) -> String {
+pub(super) fn name_sql(schema: &str, fact: &str) -> String {
     format!(
         "(SELECT max(substr(part, length('{fact} ') + 1)) FROM {schema}.versions WHERE part LIKE '{fact} %')"
     )

@@ -52,8 +52,8 @@ pub(in crate::store) async fn read(
          LEFT JOIN {schema}.requests q ON q.id = {id}",
         last_loss_sql(schema),
         micros_of("least(q.opened_at, q.gap_since)"),
-        entry_id(record, 0),
-        entry_id(record, u16::MAX),
+        uuid(entry_id(record, 0)),
+        uuid(entry_id(record, u16::MAX)),
         id = uuid(record.to_bits()),
     );
 
@@ -77,6 +77,6 @@ pub(in crate::store) async fn clean_up(database: &Database) -> Result<bool, Data
     Ok(database.run(&statements).await?.try_get(0)?)
 }
 
-fn entry_id(record: RecordId, index: u16) -> String {
-    uuid(!record.to_bits() & !u128::from(u16::MAX) | u128::from(index))
+pub(in crate::store) fn entry_id(record: RecordId, index: u16) -> u128 {
+    !record.to_bits() & !u128::from(u16::MAX) | u128::from(index)
 }

@@ -6,6 +6,8 @@ mod losses;
 use rpcnet::workspace::DURABLE_RESULT_KEPT_MIN;
 use sqlx::Row;
 
+#[cfg(feature = "__import")]
+pub(super) use self::journal::entry_id as journal_entry_id;
 pub(super) use self::{
     journal::{clean_up as clean_up_journals, read as read_journal},
     losses::expire,

@@ -72,6 +72,18 @@ async fn records_of_2b7d8f3_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL and Redis"]
+async fn records_of_2b7d8f3_are_refused_also_if_none_has_a_response() {
+    let (postgres, source) = (TestPostgres::spawn(), TestSource::restore(Kind::Redis, "2b7d8f3", "records"));
+    for record in source.query::<Vec<String>>(&["KEYS", "*:r:*"]) {
+        source.query::<()>(&["HSET", &record, "s", "0"]);
+    }
+
+    let result = source.import(&postgres).await;
+    assert!(matches!(result, Err(ImportError::Source(ExportError::FormerRecords))), "{result:?}");
+}
+
+#[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn aliases_lead_to_their_records() {
     let (_postgres, store) = import_fixture(Kind::Redb, LAST_RELEASE, "aliases").await;

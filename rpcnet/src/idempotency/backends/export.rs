@@ -15,6 +15,8 @@ pub struct StoreExport {
     source: Source,
     /// The fingerprint of the records that a server writes for itself.
     empty_fingerprint: u128,
+    /// Whether a record so far has had a form that only releases after 0.1 write. It is `None` before the first record.
+    has_later_form: Option<bool>,
 }
 
 enum Source {
@@ -42,7 +44,7 @@ impl StoreExport {
         };
 
         let empty_fingerprint = HashSecret::from_store(facts.secret).fingerprint(&[]).to_bits();
-        Ok((Self { source, empty_fingerprint }, facts))
+        Ok((Self { source, empty_fingerprint, has_later_form: None }, facts))
     }
 
     /// Returns the next records, or `None` after the last ones. **The export is consistent only once it has returned `None`.**
@@ -57,13 +59,23 @@ impl StoreExport {
         };
 
         for record in batch.iter().flatten() {
-            self.check_format(record)?;
+            self.has_later_form = self.has_later_form.max(Some(self.check_form(record)?));
+        }
+
+        // A record without a response looks the same in all releases.
+        if batch.is_none() && self.has_later_form == Some(false) {
+            return Err(ExportError::FormerRecords);
         }
         Ok(batch)
     }
 
-    fn check_format(&self, record: &ExportedRecord) -> Result<(), ExportError> {
-        let ExportedState::Responded(bytes) = &record.state else { return Ok(()) };
+    /// Returns whether the record shows that a release after 0.1 has written it, and an error if it shows the opposite.
+    fn check_form(&self, record: &ExportedRecord) -> Result<bool, ExportError> {
+        let bytes = match &record.state {
+            ExportedState::Responded(bytes) => bytes,
+            ExportedState::Unfinished(journal) => return Ok(!journal.entries.is_empty()),
+            ExportedState::ResponseDiscarded => return Ok(false),
+        };
         let response = StoredResponse::from_bytes(bytes).ok_or(StoreError::UnknownFormat)?;
 
         // Later releases store JSON, except in aliases and logs of steps. Those have no arguments, whereas each fingerprint of
@@ -71,6 +83,6 @@ impl StoreExport {
         if !response.is_json() && record.fingerprint != self.empty_fingerprint {
             return Err(ExportError::FormerRecords);
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -108,7 +108,7 @@ pub enum ExportError {
     InUse,
     /// Only the stores that release 0.1 has supported can find its records.
     #[error(
-        "the source has records of release 0.1, which PostgreSQL cannot read: run workers of a later release on the source until \
+        "the source may have records of release 0.1, which PostgreSQL cannot read: run workers of a later release on the source until \
          the window of these records has passed, and repeat the import"
     )]
     FormerRecords,
