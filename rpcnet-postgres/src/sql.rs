@@ -22,9 +22,9 @@ pub(crate) fn interval(duration: Duration) -> String {
     format!("'{} hours {} seconds {} microseconds'", seconds / 3_600, seconds % 3_600, micros % 1_000_000)
 }
 
-/// Returns an expression of the type `bytea`.
+/// Returns a literal of the type `bytea`. With the prefix `E`, no setting of the server changes the meaning of its backslashes.
 pub(crate) fn bytea(bytes: Option<&[u8]>) -> String {
-    or_null(bytes.map(|bytes| format!("decode('{}', 'hex')", HEXLOWER.encode(bytes))))
+    or_null(bytes.map(|bytes| format!(r"E'\\x{}'::bytea", HEXLOWER.encode(bytes))))
 }
 
 /// Returns an expression of the type `text`. Hexadecimal digits need no escaping, whatever the settings of the server are.
