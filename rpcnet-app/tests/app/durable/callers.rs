@@ -269,3 +269,24 @@ async fn a_full_store_refuses_a_new_order_and_finishes_a_paid_one() {
     assert_eq!((error.reason(), error.executed()), (Some(Reason::Overloaded), Executed::No), "{error}");
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_that_has_found_its_order_is_not_told_that_nothing_ran_when_the_store_fails() {
+    // The first client would mark its repeat.
+    let store = TestStore::new("checkout");
+    let [first, checkout] =
+        [(); 2].map(|()| local_checkout(store.clone(), |_, cents| async move { Ok(cents) }));
+    first.place(ID, 5).await.unwrap();
+
+    // The first operation of the repeat finds that its id exists, and the second one reads the record.
+    store.set_latency(SECOND);
+    let stop_in_between = async {
+        sleep(SECOND + SECOND / 2).await;
+        store.stop();
+    };
+    let (result, ()) = tokio::join!(checkout.place(ID, 5), stop_in_between);
+
+    let error = result.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::StoreUnavailable), "{error}");
+    assert!(matches!(error, CallError::OutcomeUnknown(_)), "{error:?}");
+}

@@ -163,7 +163,7 @@ where
 
 #[tokio::test(start_paused = true)]
 async fn patched_inserts_a_step_only_for_new_orders_also_through_a_rollback() {
-    let error = [r#"step "fee" was begun"#];
+    let error = [r#"step "ship" has followed step "fee""#];
     assert_eq!(charges_after_rollback(plain_order, patched_insert, &error).await, [5, 1, 6]);
 }
 
@@ -188,6 +188,166 @@ async fn an_order_of_the_new_path_continues_after_the_call_of_patched_is_removed
 
     shop.deploy(renamed_order).await;
     shop.assert_finishes().await;
+}
+
+/// Opens an order of 5 cents with `old`, and one of 6 with `new`. Returns the charges after `patched` has finished both.
+async fn charges_after_late_patch<F, G, H>(
+    old: fn(Context, Tiers, u64) -> F,
+    new: fn(Context, Tiers, u64) -> G,
+    patched: fn(Context, Tiers, u64) -> H,
+) -> Vec<u64>
+where
+    F: Future<Output = Outcome> + Send + 'static,
+    G: Future<Output = Outcome> + Send + 'static,
+    H: Future<Output = Outcome> + Send + 'static,
+{
+    let mut shop = Shop::start().await;
+    let checkout = CheckoutClient::new(shop.client.clone());
+    shop.set_warehouse_down(true);
+    shop.deploy(old).await;
+    shop.assert_continued(5).await;
+
+    shop.deploy(new).await;
+    checkout.place(OTHER_ID, 6).await.unwrap_err();
+
+    // Both orders report the outage, and no obstacle.
+    shop.deploy(patched).await;
+    sleep(2 * MINUTE).await;
+    for result in [shop.place(5).await, checkout.place(OTHER_ID, 6).await] {
+        assert_eq!(result.unwrap_err().code(), Some(Code::Unavailable));
+    }
+
+    shop.set_warehouse_down(false);
+    shop.assert_finished_within(2 * MINUTE).await;
+
+    let books = shop.services.0.lock();
+    assert_eq!(books.parcels, 2);
+    books.charges.clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn patched_also_finishes_the_orders_of_a_deployment_that_has_lacked_it() {
+    assert_eq!(charges_after_late_patch(plain_order, renamed_order, patched_rename).await, [5, 6]);
+    assert_eq!(charges_after_late_patch(plain_order, order_with_fee, patched_insert).await, [5, 1, 6]);
+    assert_eq!(charges_after_late_patch(order_with_fee, plain_order, patched_removal).await, [1, 5, 6]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn several_late_patches_change_no_answer_that_fits() {
+    let new = |ctx: Context, tiers: Tiers, cents| async move {
+        ctx.run_step("fee", |id| tiers.charge(id, 1)).await?;
+        renamed_order(ctx, tiers, cents).await
+    };
+    let patched = |ctx: Context, tiers: Tiers, cents| async move {
+        let has_tip = ctx.patched("tip");
+        if ctx.patched("fee") {
+            ctx.run_step("fee", |id| tiers.charge(id, 1)).await?;
+        }
+        patched_rename(ctx.clone(), tiers.clone(), cents).await?;
+
+        if has_tip {
+            ctx.run_step("tip", |id| tiers.charge(id, 2)).await?;
+        }
+        Ok(cents)
+    };
+    assert_eq!(charges_after_late_patch(plain_order, new, patched).await, [5, 1, 6]);
+}
+
+/// Starts a shop whose order has a discount of 2 cents from a step, and has begun its charge.
+async fn shop_with_discounted_order() -> Shop {
+    let mut shop = Shop::secured().await;
+    shop.deploy(|ctx, _, _| async move {
+        ctx.run_infallible_step("discount", async |_| 2).await?;
+        Ok(ctx.run_step("charge", |_| provider_is_down()).await?)
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rollback_of_a_step_does_not_repeat_a_later_one_without_its_value() {
+    let mut shop = shop_with_discounted_order().await;
+    shop.deploy(plain_order).await;
+
+    shop.assert_waits(&[r#"step "charge" has followed step "discount""#]).await;
+    shop.assert_books(&[], 0);
+
+    // The patch is false at first, and that path must not charge either.
+    shop.deploy(|ctx, tiers, mut cents| async move {
+        if ctx.patched("discount") {
+            cents -= ctx.run_infallible_step("discount", async |_| 1).await?;
+        }
+        plain_order(ctx, tiers, cents).await
+    })
+    .await;
+    shop.assert_finished_within(2 * MINUTE).await;
+    shop.assert_books(&[3], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reordered_step_needs_one_permission_also_if_it_then_fails() {
+    let mut shop = shop_with_discounted_order().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.ship(id)).await?;
+        Ok(cents - ctx.run_infallible_step("discount", async |_| 1).await?)
+    })
+    .await;
+    shop.assert_waits(&[r#"step "charge" has followed"#, "`--allow`"]).await;
+
+    shop.requests_as(OPERATOR).await.allow_step(ID, "charge").await.unwrap();
+    sleep(2 * MINUTE).await;
+    shop.set_warehouse_down(false);
+
+    shop.assert_finished_within(MINUTE + 5 * SECOND).await;
+    assert_eq!(shop.place(5).await.unwrap(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_begun_step_waits_for_the_slow_branch_of_an_earlier_one() {
+    let mut shop = shop_with_discounted_order().await;
+    shop.deploy(|ctx, tiers, cents| async move {
+        let slow_branch = async {
+            sleep(2 * SECOND).await;
+            ctx.run_infallible_step("discount", async |_| 1).await
+        };
+        let (charged, discount) =
+            tokio::join!(ctx.run_step("charge", |id| tiers.charge(id, cents)), slow_branch);
+        Ok(charged? - discount?)
+    })
+    .await;
+
+    shop.assert_finished_within(MINUTE).await;
+    assert_eq!((shop.place(5).await.unwrap(), shop.runs()), (3, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_query_in_one_branch_does_not_put_an_old_order_on_the_new_path() {
+    let mut shop = shop_with_discounted_order().await;
+    let services = shop.services.clone();
+    shop.deploy(move |ctx, tiers, cents| {
+        let is_query_failing = services.0.lock().runs.len() == 2;
+        async move {
+            let fee = u64::from(ctx.patched("fee"));
+            let discount = async {
+                sleep(SECOND).await;
+                if is_query_failing {
+                    provider_is_down().await?;
+                }
+                Ok::<u64, ShopError>(ctx.run_infallible_step("discount", async |_| 1).await?)
+            };
+
+            let (charged, discount) =
+                tokio::join!(ctx.run_step("charge", |id| tiers.charge(id, cents + fee)), discount);
+            Ok(charged? - discount?)
+        }
+    })
+    .await;
+
+    shop.assert_finished_within(MINUTE).await;
+    shop.assert_books(&[5], 0);
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -415,3 +415,32 @@ async fn an_order_that_stores_a_value_between_its_crashes_needs_no_operator() {
     }
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_loses_its_records_in_memory_gets_no_step_twice() {
+    let mut shop = Shop::start().await;
+    let replace_backend = async |shop: &mut Shop, label| {
+        let service = BackendServer::new(shop.services.clone());
+        shop.backend.kill();
+        shop.backend = start_app(shop.cluster.app(label), |_| service).await;
+        sleep(MINUTE).await;
+    };
+    replace_backend(&mut shop, "backend-2").await;
+
+    shop.deploy(|ctx, tiers, cents| async move {
+        let charge_and_hang = |id| async move {
+            tiers.charge(id, cents).await?;
+            std::future::pending::<Result<u64, CallError<ShopError>>>().await
+        };
+        Ok(ctx.run_step("charge", charge_and_hang).await?)
+    })
+    .await;
+    shop.place_and_leave().await;
+
+    shop.kill();
+    replace_backend(&mut shop, "backend-3").await;
+    shop.deploy(plain_order).await;
+
+    shop.assert_waits(&[r#"step "charge""#]).await;
+    shop.assert_books(&[5], 0);
+}

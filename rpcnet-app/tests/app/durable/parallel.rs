@@ -77,7 +77,7 @@ async fn a_check_in_one_branch_of_join_does_not_end_a_paid_order_as_declined() {
 
     shop.deploy(order(true)).await;
     shop.set_warehouse_down(false);
-    shop.assert_waits(&[r#"step "charge" was begun"#]).await;
+    shop.assert_waits(&[r#"step "ship" has followed step "charge""#]).await;
 
     shop.deploy(order(false)).await;
     shop.assert_finishes().await;
@@ -212,5 +212,31 @@ async fn a_new_step_does_not_wait_for_ever_beside_a_step_that_is_not_polled() {
     shop.assert_waits(&[r#"step "fee" is new"#]).await;
 
     shop.deploy(plain_order).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stored_step_lets_the_other_branch_take_a_lock_first_as_in_its_first_run() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        let lock = tokio::sync::Mutex::new(());
+        let deliver = async {
+            ctx.run_infallible_step("label", async |_| ()).await?;
+            let _guard = lock.lock().await;
+            Ok::<_, ShopError>(ctx.run_step("ship", |id| tiers.ship(id)).await?)
+        };
+        let pay = async {
+            let _guard = lock.lock().await;
+            ctx.run_step("charge", |id| tiers.charge(id, cents)).await
+        };
+
+        let (delivered, charged) = tokio::join!(biased; deliver, pay);
+        delivered?;
+        Ok(charged?)
+    })
+    .await;
+
+    shop.assert_continued(5).await;
     shop.assert_finishes().await;
 }

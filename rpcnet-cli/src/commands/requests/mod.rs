@@ -162,7 +162,16 @@ async fn act_on_one(
             client.accept_dropped_field(id).await?,
             Some("runs again now, without the fields that its handler lacks"),
         ),
-        "retry" => (client.retry(id).await?, Some("runs again now")),
+        "retry" => {
+            let request = client.retry(id).await?;
+            let outcome = match request.state {
+                RequestState::Running => {
+                    "is running now, and a retry does not interrupt its step; `show` names that step"
+                }
+                _ => "runs again now",
+            };
+            (request, Some(outcome))
+        }
         _ => (found, None),
     };
 

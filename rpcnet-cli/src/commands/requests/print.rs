@@ -186,10 +186,18 @@ fn advice_for_other_code(request: &RequestInfo) -> Option<String> {
     let has_effect =
         |step: &StepInfo| Some(&step.name) == request.step.as_ref() && step.state == StepState::Done;
 
+    let has_begun = request.steps.iter().any(|step| Some(&step.name) == request.step.as_ref());
+
     let otherwise = match request.obstacle? {
+        Obstacle::NewStep if has_begun => {
+            format!(
+                "\nOtherwise, if the handler has only changed the order of its steps: rpcnet requests retry {id} --allow='{name}'"
+            )
+        }
         Obstacle::NewStep => {
             format!(
-                "\nOtherwise, if no step above has its effect under another name: rpcnet requests retry {id} --allow='{name}'"
+                "\nOtherwise, if no step above has its effect under another name: rpcnet requests retry {id} --allow='{name}'\n\
+                 (The request can end only if the handler still has each step that is done.)"
             )
         }
         Obstacle::OmittedCall => {

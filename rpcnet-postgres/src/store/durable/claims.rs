@@ -38,8 +38,8 @@ pub(super) struct Search {
 
 #[derive(Clone, Copy)]
 struct Cursor {
-    /// In Unix microseconds.
-    looked_until: i64,
+    /// In Unix microseconds: for the requests that an operator has retried, and for all others.
+    looked_until: [i64; 2],
     full_search_at: Instant,
 }
 
@@ -75,13 +75,13 @@ pub(super) async fn take_due(
 
     let mut statements = UNFLUSHED.to_owned();
     for (&&Demand { method_id, lane, room }, cursor) in demands.iter().zip(&cursors) {
+        let since = [0, 1].map(|range| time_sql(cursor.map(|cursor| cursor.looked_until[range]))).join(", ");
         let source = format!(
-            "{}.claim_due({}, {}, {}, {room}, {}, {claim}) c",
+            "{}.claim_due({}, {}, {}, {room}, ARRAY[{since}]::timestamptz[], {claim}) c",
             records.database.schema,
             text(cluster),
             bigint(method_id),
             lane as u8,
-            time_sql(cursor.map(|cursor| cursor.looked_until)),
         );
         statements += &format!("; {}", select_claimed(&source));
     }
@@ -90,7 +90,8 @@ pub(super) async fn take_due(
     let mut search = search.lock();
     search.clock = Some((rows.last().ok_or(DatabaseError::Protocol)?.try_get(0)?, Instant::now()));
 
-    let ends = rows_with(&rows, "looked_until").filter_map(|row| row.try_get::<i64, _>("looked_until").ok());
+    let end_of = |row: &PgRow| Some([row.try_get("retried_until").ok()?, row.try_get("looked_until").ok()?]);
+    let ends = rows_with(&rows, "looked_until").filter_map(end_of);
     for ((demand, cursor), looked_until) in demands.iter().zip(cursors).zip(ends) {
         let full_search_at = cursor.map_or(started_at + FULL_SEARCH_INTERVAL, |cursor| cursor.full_search_at);
         search.cursors.insert(key_of(demand), Cursor { looked_until, full_search_at });
@@ -122,10 +123,11 @@ fn claim_arguments(records: &Records, expired_before: &str) -> String {
 fn select_claimed(source: &str) -> String {
     format!(
         "SELECT {REQUEST_COLUMNS}, q.arguments, q.accepts_dropped_fields, {} AS gap_micros, c.fence, c.has_crashed, c.has_steps, \
-             {STEP_COLUMNS}, {} AS looked_until \
+             {STEP_COLUMNS}, {} AS retried_until, {} AS looked_until \
          FROM {source}, LATERAL (SELECT (c.request).*) q, LATERAL (SELECT (c.step).*) s",
         micros_of("clock_timestamp() - q.gap_since"),
-        micros_of("c.looked_until"),
+        micros_of("c.looked_until[1]"),
+        micros_of("c.looked_until[2]"),
     )
 }
 

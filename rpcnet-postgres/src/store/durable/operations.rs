@@ -72,8 +72,9 @@ pub(super) async fn list(records: &Records, query: &RequestQuery) -> Result<Vec<
 pub(super) async fn make_due(records: &Records, record: RecordId) -> Result<bool, DatabaseError> {
     let schema = &records.database.schema;
     let statement = format!(
-        "UPDATE {schema}.requests q SET run_at = 'epoch', crashes = 0, is_refused = false, obstacle = NULL \
-         WHERE id = {} AND cancelled_by IS NULL AND NOT EXISTS (SELECT FROM {schema}.records r WHERE r.id = q.id AND r.state = 'responded') \
+        "UPDATE {schema}.requests q SET run_at = clock_timestamp() - {schema}.head_start(), crashes = 0, is_refused = false, \
+         obstacle = NULL WHERE id = {} AND cancelled_by IS NULL \
+         AND NOT EXISTS (SELECT FROM {schema}.records r WHERE r.id = q.id AND r.state = 'responded') \
          RETURNING true AS is_changed",
         uuid(record.to_bits())
     );

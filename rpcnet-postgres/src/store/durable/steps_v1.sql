@@ -30,6 +30,7 @@ CREATE TABLE rpcnet.steps (
     number integer NOT NULL,
     is_error boolean NOT NULL,      -- whether the value is the error of the called method
     is_optional boolean NOT NULL,   -- whether a run need not reach it
+    is_unordered boolean NOT NULL,  -- whether it may run before a run has reached those with lower numbers
     accepts_dropped_fields boolean NOT NULL,
     call_state text,                -- sent, interrupted, failed or answered
     name bytea NOT NULL,
@@ -41,12 +42,12 @@ CREATE TABLE rpcnet.steps (
 -- A step in a write. With the type of the table, a new column would break the running workers.
 CREATE TYPE rpcnet.step_change AS (
     number integer, name bytea, id uuid, value bytea, is_error boolean, doubt_age interval, called_method bigint, call_state text,
-    is_optional boolean, accepts_dropped_fields boolean, earlier_calls bytea
+    is_optional boolean, is_unordered boolean, accepts_dropped_fields boolean, earlier_calls bytea
 );
 
--- A claimed request, one of its steps, or the time up to which a search has looked.
+-- A claimed request, one of its steps, or the times up to which a search has looked.
 CREATE TYPE rpcnet.claimed_row AS (
-    request rpcnet.requests, fence bigint, has_crashed boolean, has_steps boolean, step rpcnet.steps, looked_until timestamptz
+    request rpcnet.requests, fence bigint, has_crashed boolean, has_steps boolean, step rpcnet.steps, looked_until timestamptz[]
 );
 
 -- The value of records.check_at that keeps a record as long as its request. It is too late for rpcnet.expire, and too early for
@@ -139,11 +140,11 @@ BEGIN
     END IF;
 
     INSERT INTO rpcnet.steps AS s (
-        request, number, name, id, value, is_error, in_doubt_since, called_method, call_state, is_optional, accepts_dropped_fields,
-        earlier_calls
+        request, number, name, id, value, is_error, in_doubt_since, called_method, call_state, is_optional, is_unordered,
+        accepts_dropped_fields, earlier_calls
     ) SELECT
         p_id, number, name, id, value, is_error, clock_timestamp() - doubt_age, called_method, call_state, is_optional,
-        accepts_dropped_fields, earlier_calls
+        is_unordered, accepts_dropped_fields, earlier_calls
     FROM unnest(p_steps) ON CONFLICT (request, number) DO UPDATE SET
         id = excluded.id,
         value = coalesce(s.value, excluded.value),
@@ -153,6 +154,7 @@ BEGIN
         called_method = coalesce(excluded.called_method, CASE WHEN NOT p_is_last THEN s.called_method END),
         call_state = coalesce(excluded.call_state, CASE WHEN NOT p_is_last THEN s.call_state END),
         is_optional = excluded.is_optional AND (p_is_last OR s.is_optional),
+        is_unordered = excluded.is_unordered,
         accepts_dropped_fields = excluded.accepts_dropped_fields,
         earlier_calls = excluded.earlier_calls
     WHERE p_is_last OR s.value IS NULL;
@@ -273,32 +275,38 @@ BEGIN
 
     claimed.request := q;
     RETURN NEXT claimed;
-    RETURN QUERY SELECT NULL::rpcnet.requests, NULL::bigint, NULL::boolean, NULL::boolean, s, NULL::timestamptz
+    RETURN QUERY SELECT NULL::rpcnet.requests, NULL::bigint, NULL::boolean, NULL::boolean, s, NULL::timestamptz[]
         FROM rpcnet.steps s WHERE s.request = q.id AND claimed.has_steps;
 END $$;
 
--- Claims up to p_room requests of a lane: those that an operator has made due, and then those that have become due since p_since. Its last
--- row has the start of the next search.
+-- The time by which a retry of an operator is due in the past, so that it precedes each backlog. With a fixed time instead, a search could not
+-- continue where the last one has ended.
+CREATE FUNCTION rpcnet.head_start() RETURNS interval LANGUAGE sql IMMUTABLE AS $$ SELECT interval '200000 hours' $$;
+
+-- Claims up to p_room requests of a lane from two ranges of run_at: first those that an operator has retried, then all others. p_since has
+-- the starts of these ranges, and the last row has those of the next search.
 CREATE FUNCTION rpcnet.claim_due(
-    p_cluster text, p_method_id bigint, p_lane integer, p_room integer, p_since timestamptz,
+    p_cluster text, p_method_id bigint, p_lane integer, p_room integer, p_since timestamptz[],
     p_token bigint, p_lease interval, p_window interval, p_expired_before timestamptz
 ) RETURNS SETOF rpcnet.claimed_row
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := clock_timestamp();
+    v_until timestamptz[] := ARRAY[v_now - rpcnet.head_start(), v_now];
     v_stop_at timestamptz;
-    v_from timestamptz;
-    v_to timestamptz;
     q rpcnet.requests;
     last_row rpcnet.claimed_row;
 BEGIN
-    -- A transaction can still commit an earlier time.
-    last_row.looked_until := v_now - interval '2 s';
+    p_since[2] := greatest(p_since[2], v_until[1]);
+    last_row.looked_until := p_since;
 
     <<search>>
-    FOR v_from, v_to IN VALUES (timestamptz 'epoch', timestamptz 'epoch'), (p_since, v_now) LOOP
+    FOR i IN 1..2 LOOP
+        -- A transaction can still commit an earlier time.
+        last_row.looked_until[i] := v_until[i] - interval '2 s';
+
         FOR q IN SELECT * FROM rpcnet.requests
-            WHERE cluster = p_cluster AND method_id = p_method_id AND lane = p_lane AND run_at BETWEEN v_from AND v_to
+            WHERE cluster = p_cluster AND method_id = p_method_id AND lane = p_lane AND run_at BETWEEN p_since[i] AND v_until[i]
             ORDER BY run_at FOR NO KEY UPDATE SKIP LOCKED
         LOOP
             RETURN QUERY SELECT * FROM rpcnet.claim_request(q, p_token, p_lease, p_window, p_expired_before);
@@ -307,7 +315,7 @@ BEGIN
             -- Many requests can be running or ended, and the claimed ones must start within their lease.
             v_stop_at := coalesce(v_stop_at, clock_timestamp() + '100 ms');
             IF p_room = 0 OR clock_timestamp() > v_stop_at THEN
-                last_row.looked_until := least(last_row.looked_until, greatest(q.run_at, p_since, 'epoch'));
+                last_row.looked_until[i] := least(last_row.looked_until[i], greatest(q.run_at, 'epoch'));
                 EXIT search;
             END IF;
         END LOOP;

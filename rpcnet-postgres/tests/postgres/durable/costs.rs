@@ -1,13 +1,16 @@
 //! The work of the database for durable requests, in transactions, statements and blocks.
 
-use rpcnet::requests::RequestFilter;
+use rpcnet::{
+    requests::RequestFilter,
+    workspace::{Demand, Lane},
+};
 
 use super::*;
 
 /// Parts of the statements of each kind.
 const POLLS: &str = "claim_due";
 const RUNS: &str = r"open_request\(|write_steps|leave_open|respond\(|ORDER BY s.number";
-const OPERATOR: &str = "request_state|ORDER BY s.number|run_at = least";
+const OPERATOR: &str = "request_state|ORDER BY s.number|head_start";
 const COUNTS_AND_SWEEPS: &str = "by_step|mark_ended|forget_requests|sweep_pins";
 
 fn start_counting_postgres() -> TestPostgres {
@@ -112,6 +115,67 @@ async fn three_steps_take_five_commits_and_four_flushes() {
 
     assert_eq!(worker.client.pack(ID, 3, false).await.unwrap(), 6);
     assert_eq!(postgres.sql("SELECT array_agg(is_flushed ORDER BY id) FROM commits"), "{f,t,t,t,t}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_value_is_flushed_also_if_it_shares_its_write_with_the_mark_of_a_keyed_call() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    postgres.sql(
+        "CREATE TABLE writes (id xid8, number integer, has_value boolean, has_mark boolean, is_flushed boolean); \
+         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+             INSERT INTO public.writes VALUES (pg_current_xact_id(), NEW.number, NEW.value IS NOT NULL, NEW.call_state IS NOT NULL, \
+                 current_setting('synchronous_commit') <> 'off'); \
+             RETURN NULL; \
+         END $$; \
+         CREATE TRIGGER note AFTER UPDATE ON rpcnet.steps FOR EACH ROW EXECUTE FUNCTION note()",
+    );
+
+    // Both steps start with one write, and so continue in one poll. The result of the call does not matter.
+    let (run, _call) = worker.place(ID).await;
+    let invoice = run.ctx.run_step("invoice", |id| worker.client.print_invoice(id, 1));
+    let _ = tokio::join!(biased; invoice, run.charge(5));
+
+    let first_value = "SELECT id FROM writes WHERE has_value AND number = 1 ORDER BY id LIMIT 1";
+    let write =
+        format!("SELECT bool_or(has_mark) AND bool_and(is_flushed) FROM writes WHERE id = ({first_value})");
+    assert_eq!(postgres.sql(&write), "t");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_searches_after_a_retry_of_all_requests_do_not_grow_beside_a_long_transaction() {
+    const ROOM: usize = 16;
+    const SEARCHES: usize = 20;
+
+    let postgres = start_counting_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    worker.open_order(ID).await;
+    copy_request(&postgres, ID, (ROOM * SEARCHES) as u32 - 1);
+
+    // Like `rpcnet requests retry --all`, a minute ago.
+    let _report = begin(&postgres, "REPEATABLE READ", "SELECT 1").await;
+    for key in list_all(&worker).await {
+        worker.requests.retry(key).await.unwrap();
+    }
+    update(&postgres, "UPDATE rpcnet.requests SET run_at = run_at - interval '1 min'");
+
+    let method_id =
+        postgres.sql("SELECT min(method_id) FROM rpcnet.requests").parse::<i64>().unwrap().cast_unsigned();
+    let demand = [Demand { method_id, lane: Lane::Recent, room: ROOM }];
+    let (mut claimed, mut blocks) = (0, Vec::new());
+    while claimed < ROOM * SEARCHES {
+        reset_counts(&postgres);
+        let count = worker.durable_store().take_due("prod", &demand, true).await.unwrap().len();
+
+        claimed += count;
+        blocks.push(count_blocks(&postgres, POLLS) / count as u64);
+    }
+
+    // One search in each 15 s starts from the beginning.
+    let last = *blocks[blocks.len() - 2..].iter().min().unwrap();
+    assert!(last <= blocks[1] + blocks[1] / 10, "blocks per request: {blocks:?}");
 }
 
 #[tokio::test]

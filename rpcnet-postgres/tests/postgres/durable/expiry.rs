@@ -124,3 +124,35 @@ fn one_sweep_of_release_0_2_5_copies_at_most_4_mib_of_arguments_and_the_rest_is_
         assert_eq!(postgres.sql("SELECT unpinned FROM rpcnet.sweep_pins(0, 500, '1 day')"), expected);
     }
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_request_from_before_the_attribute_is_held_only_if_its_first_attempt_precedes_a_loss() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    let other_id = Uuid::from_u128(8);
+
+    let before_loss = Instant::now();
+    worker.open_order(ID).await;
+    worker.open_order(other_id).await;
+
+    // The database has lost both journals, and a method without `durable` has claimed the requests again since then.
+    postgres.sql("SELECT rpcnet.mark_restored()");
+    update(
+        &postgres,
+        "DELETE FROM rpcnet.steps; DELETE FROM rpcnet.requests; \
+         UPDATE rpcnet.records SET fence = rpcnet.new_fence(0), check_at = now() + '1 day'",
+    );
+
+    let old_retry = worker.client.with(CallOptions::new().first_sent_at(before_loss));
+    let error = tokio::select! {
+        result = old_retry.place(ID, NOTE.into()) => result.unwrap_err(),
+        _ = worker.next_run() => panic!("the handler has run"),
+    };
+    assert!(error.to_string().contains("waits for an operator"), "{error}");
+
+    // The first client would mark its retry.
+    let (run, call) = Worker::without_runner(&postgres.url()).await.place(other_id).await;
+    run.end(Ok(5));
+    assert_eq!(call.await.unwrap().unwrap(), 5);
+}

@@ -24,6 +24,8 @@ pub struct StepRow {
     pub call: Option<StepCallMark>,
     /// Whether a run need not reach it: an operator has allowed or skipped it, or it is the answer of `Context::patched`.
     pub is_optional: bool,
+    /// Whether an operator has allowed it to run before a run has reached the steps with lower numbers.
+    pub is_unordered: bool,
     /// Whether an operator has accepted that a run drops fields of its value.
     pub accepts_dropped_fields: bool,
     /// The calls that an earlier release has recorded for it, in JSON.
@@ -41,6 +43,7 @@ impl StepRow {
             in_doubt_since: None,
             call: None,
             is_optional: false,
+            is_unordered: false,
             accepts_dropped_fields: false,
             earlier_calls: None,
         }

@@ -4,6 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -19,7 +20,7 @@ use crate::{
     descriptor::MethodLayout,
     idempotency::{
         Alias, ClaimedRequest, DurableRequest, FoundState, KeyedCallAction, Opened, PendingClaim,
-        RequestFacts, RunHistory, Stop,
+        RequestFacts, RequestKey, RunHistory, Stop,
         store::{ClaimResult, StoreError},
     },
     server::{
@@ -104,25 +105,32 @@ pub(crate) fn start(
 
     // The wait is not detached, so it ends when its caller leaves.
     Ok(Box::pin(async move {
-        let status = match response.await {
-            Err(status) if StillOpen::is_cause_of(&status) || status.reason() == Reason::RequestIdReused => {
-                status
+        let key = name.key();
+
+        match response.await {
+            Err(status) if StillOpen::is_cause_of(&status) => {}
+            Err(status) if status.reason() == Reason::RequestIdReused => {
+                if !has_stored_arguments(&engine, key, method, payload).await? {
+                    return Err(status);
+                }
             }
             result => return result,
-        };
-
-        let record = engine.records().secret().record_id(name.key());
-        if status.reason() == Reason::RequestIdReused {
-            let Some(payload) = payload else { return Err(status) };
-            let stored = wait::find(&engine, record, true).await?.and_then(|found| found.arguments);
-
-            // The bytes can differ for equal values, because a new version of the arguments can have a further field.
-            if !stored.is_some_and(|stored| arguments::are_equal(method, &stored, &payload)) {
-                return Err(status);
-            }
         }
-        replay(&wait_for_result(&engine, record, name.key().request_id, &context).await?, &context, None)
+        replay(&wait_for_result(&engine, key, &context).await?, &context, None)
     }))
+}
+
+/// Compares the values. Their bytes can differ, because a new version of the arguments can have a further field.
+async fn has_stored_arguments(
+    engine: &Engine,
+    key: RequestKey<'_>,
+    method: &MethodLayout,
+    payload: Option<Bytes>,
+) -> Result<bool, Status> {
+    let Some(payload) = payload else { return Ok(false) };
+
+    let stored = wait::find(engine, key, true).await?.and_then(|found| found.arguments);
+    Ok(stored.is_some_and(|stored| arguments::are_equal(method, &stored, &payload)))
 }
 
 impl NewCall {

@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
+
 use super::{
     arguments::json_message,
     held_request::HeldRequest,
@@ -20,7 +22,10 @@ use crate::{
     },
     server::{
         call::execution::Execution,
-        routing::{handler::ReceivedRequest, route::Route},
+        routing::{
+            handler::{CallPermits, ReceivedRequest},
+            route::Route,
+        },
     },
     wire::truncate_text,
 };
@@ -52,58 +57,98 @@ pub(super) enum RunEnd {
     Superseded,
 }
 
-/// Fixes the order in which an aborted run drops its parts. Its last write must have the ends of its steps.
-struct HeldExecution {
-    execution: Execution,
-    held: HeldRequest,
-}
-
 /// Runs a request that has its permit.
 pub(super) async fn execute(
     engine: &Engine,
     route: &Arc<Route>,
-    mut request: ReceivedRequest,
+    mut call: ReceivedRequest,
     mut held: HeldRequest,
     origin: Origin,
 ) -> RunEnd {
-    let is_step = request.context.head().step_of.is_some();
-    let progress = match held.take_steps().await {
+    let is_step = call.context.head().step_of.is_some();
+    let mut progress = match held.take_steps().await {
         Ok(rows) => Progress::new(rows, held.facts.gap_since),
         Err(failure) => return leave_open(engine, held, &failure, is_step).await,
     };
+    let mut first_misfit = None;
 
-    let run = Run::new(
-        Arc::clone(&held.request),
-        progress,
-        held.claim.for_handler(),
-        (origin != Origin::Runner).then(|| request.context.clone()),
-        origin != Origin::NewRequest,
-        engine.records().is_shared(),
-        engine.warned_calls.clone(),
-    );
-    held.run = Some(Arc::clone(&run));
+    // Each run decodes the stored arguments.
+    call.payload = Bytes::new();
 
-    // The first run gets only what each later one can have, so that a mistake shows in the first test.
-    let context = request.context.fork_without_metadata();
-    context.set_running_request(Arc::clone(&run));
-    request.context = context.clone();
-    request.payload = json_message(&held.request.arguments);
-    request.response_codecs = Codecs::ONLY_JSON;
+    // The handler runs several times only if its answers of `Context::patched` do not fit the begun steps.
+    let failure = loop {
+        let run = Run::new(
+            Arc::clone(&held.request),
+            progress,
+            held.claim.for_handler(),
+            (origin != Origin::Runner).then(|| call.context.clone()),
+            origin != Origin::NewRequest,
+            engine.records().is_shared(),
+            engine.warned_calls.clone(),
+        );
+        held.run = Some(Arc::clone(&run));
+        if first_misfit.is_some() {
+            run.write_soon();
+        }
 
-    let mut running = HeldExecution { execution: Execution::new(route, request), held };
+        let context = handler_context(&call.context, &run);
+        let result = run_handler(route, &context, &mut call.permits, &held, &run).await;
+
+        let failure = match (run.committed_response(), result) {
+            (Some(response), _) => return end_after_commit(held, &run, response).await,
+            (None, Err(error)) => return end_without_store(engine, &held.request, &error),
+            (None, Ok(result)) => match judge(route, &context, &run, result) {
+                Ok(response) => return respond(engine, held, response, origin).await,
+                Err(failure) if failure.is_misfit() => first_misfit.get_or_insert(failure).clone(),
+                Err(failure) => break failure,
+            },
+        };
+
+        let other = run.progress.lock().with_other_patches();
+        progress = match other {
+            Some(other) => other,
+            None => break failure,
+        };
+    };
+    leave_open(engine, held, &failure, is_step).await
+}
+
+/// Gives the first run only what each later one can have, so that a mistake shows in the first test.
+fn handler_context(call: &Context, run: &Arc<Run>) -> Context {
+    let context = call.fork_without_metadata();
+    context.set_running_request(Arc::clone(run));
+    context
+}
+
+/// Runs the handler beside the writer of its steps. Returns an error, and drops the handler, if the claim is lost or a write fails.
+async fn run_handler(
+    route: &Arc<Route>,
+    context: &Context,
+    permits: &mut CallPermits,
+    held: &HeldRequest,
+    run: &Run,
+) -> Result<Result<Response, Status>, StoreError> {
+    let request = ReceivedRequest {
+        context: context.clone(),
+        payload: json_message(&held.request.arguments),
+        items: None,
+        response_codecs: Codecs::ONLY_JSON,
+        permits: std::mem::take(permits),
+    };
+    let mut execution = Execution::new(route, request);
+
     // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
     requeue().await;
 
     let result = tokio::select! {
         biased;
-        () = running.held.lost() => Err(StoreError::Fenced),
-        result = &mut running.execution => Ok(result),
-        error = write_steps(&running.held, &run) => Err(error),
+        () = held.lost() => Err(StoreError::Fenced),
+        result = &mut execution => Ok(result),
+        error = write_steps(held, run) => Err(error),
     };
 
-    // The permit stays until the last write, so that admission also limits the runs that wait for the store.
-    let _permit = running.execution.request.permits.server.take();
-    let HeldExecution { execution, held } = running;
+    // The permits stay until the last write, so that admission also limits the runs that wait for the store.
+    *permits = std::mem::take(&mut execution.request.permits);
     drop(execution);
     if run.end() {
         context.cancel();
@@ -111,15 +156,7 @@ pub(super) async fn execute(
 
     // No error of a stored request may count as not executed.
     context.response_extras().is_not_executed = false;
-
-    match (run.committed_response(), result) {
-        (Some(response), _) => end_after_commit(held, &run, response).await,
-        (None, Err(error)) => end_without_store(engine, &held.request, &error),
-        (None, Ok(result)) => match judge(route, &context, &run, result) {
-            Ok(response) => respond(engine, held, response, origin).await,
-            Err(failure) => leave_open(engine, held, &failure, is_step).await,
-        },
-    }
+    result
 }
 
 /// Stores the starts and the values of the steps while the handler runs, one write after the other.
@@ -216,7 +253,8 @@ fn unmarked_error(tolerated: Option<&Failure>, text: &str) -> Failure {
     let mut failure = Failure::new(Severity::Transient, message).caused_by(cause);
     failure.step = tolerated.and_then(|failure| failure.step.clone());
     failure.advice = tolerated.is_some_and(|failure| failure.severity == Severity::Recorded).then_some(
-        "the service of the step has recorded that error, so if it was an outage, give the step a new id (`--allow STEP --new-id`)",
+        "the service of the step has recorded that error; if it was an outage, and the data of the service and its providers shows no \
+         effect of the call, give the step a new id (`--allow STEP --new-id`)",
     );
     failure
 }

@@ -30,12 +30,7 @@ impl Obstructed<'_> {
     fn allow(&mut self, name: &str) -> Result<StepRow, String> {
         if self.stop.obstacle == Some(Obstacle::NewStep) {
             self.check_stopped_at(name, "new")?;
-            if self.steps.iter().any(|row| row.name == name) {
-                return Err(format!("step {name:?} is no longer new, so it needs no permission"));
-            }
-
-            let row = StepRow::new(self.steps.len() as u32, name.to_owned(), self.key.step_id(name));
-            return Ok(StepRow { is_optional: true, in_doubt_since: self.facts.gap_since, ..row });
+            return self.allow_out_of_order(name);
         }
 
         let row = self.refused_step(name, &[Obstacle::Refused, Obstacle::OmittedCall])?;
@@ -48,6 +43,21 @@ impl Obstructed<'_> {
         Ok(StepRow { in_doubt_since: None, call: None, earlier_calls: None, ..row })
     }
 
+    fn allow_out_of_order(&mut self, name: &str) -> Result<StepRow, String> {
+        let row = match self.steps.iter().position(|row| row.name == name) {
+            Some(index) => self.steps.swap_remove(index),
+            None => {
+                let new = StepRow::new(self.steps.len() as u32, name.to_owned(), self.key.step_id(name));
+                StepRow { is_optional: true, in_doubt_since: self.facts.gap_since, ..new }
+            }
+        };
+
+        if row.value.is_some() {
+            return Err(format!("step {name:?} is no longer new, so it needs no permission"));
+        }
+        Ok(StepRow { is_unordered: true, ..row })
+    }
+
     /// Without a refusal or a recorded error, the first call can still take effect beside the new one.
     fn renew_id(&mut self, name: &str, id: Uuid) -> Result<StepRow, String> {
         let has_record = |row: &&StepRow| {
@@ -57,11 +67,11 @@ impl Obstructed<'_> {
                     .is_some_and(|call| matches!(call.state, CallState::Failed | CallState::Interrupted))
         };
 
-        let number = match self.steps.iter().filter(has_record).find(|row| row.name == name) {
-            Some(row) => row.number,
-            None => self.refused_step(name, &[Obstacle::Refused])?.number,
+        let row = match self.steps.iter().filter(has_record).find(|row| row.name == name) {
+            Some(row) => row.clone(),
+            None => self.refused_step(name, &[Obstacle::Refused])?,
         };
-        Ok(StepRow::new(number, name.to_owned(), id))
+        Ok(StepRow { is_unordered: row.is_unordered, ..StepRow::new(row.number, name.to_owned(), id) })
     }
 
     fn skip(&mut self, name: &str) -> Result<StepRow, String> {
@@ -129,4 +139,32 @@ impl Obstructed<'_> {
 /// The end of a run is a text for people, in which PostgreSQL has a space for each NUL.
 fn is_shown_as(name: &str, shown: &str) -> bool {
     name == shown || name.replace('\0', " ") == shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{base::MethodId, idempotency::StepValue};
+
+    /// A run that stores the step and then crashes leaves the obstacle of the run before it.
+    #[test]
+    fn a_step_that_has_run_since_its_obstacle_is_not_allowed_again() {
+        let key = RequestKey {
+            caller: None,
+            method: MethodId::from_name("Checkout/place"),
+            request_id: Uuid::from_u128(7),
+        };
+        let stop = Stop { step: Some("fee".to_owned()), error: None, obstacle: Some(Obstacle::NewStep) };
+        let allow = |steps| {
+            let action = Action::Allow { step: "fee".to_owned(), with_new_id: false };
+            Obstructed { key, stop: &stop, steps, facts: &mut RequestFacts::default() }
+                .apply(&action, Uuid::nil())
+        };
+
+        let fee = allow(Vec::new()).unwrap().unwrap();
+        assert_eq!(fee.id, key.step_id("fee"));
+
+        let value = Some(StepValue { json: "1".to_owned(), is_error: false });
+        assert!(allow(vec![StepRow { value, ..fee }]).unwrap_err().contains("is no longer new"));
+    }
 }

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
-use uuid::Uuid;
 
 use super::{
     report::{self, Outlook},
@@ -15,8 +14,8 @@ use crate::{
     base::{Executed, Status, time::saturating_add},
     call::{CallOptions, Context},
     idempotency::{
-        FoundRequest, FoundState, Stop, now, statuses,
-        store::{ClaimResult, RecordId, StoredResponse},
+        FoundRequest, FoundState, RequestKey, Stop, now, statuses,
+        store::{ClaimResult, StoredResponse},
     },
 };
 
@@ -45,8 +44,7 @@ impl StillOpen {
 /// Returns the response of a request. Fails if a run ends without one, or if none can end before the deadline or the end of a drain.
 pub(super) async fn wait_for_result(
     engine: &Engine,
-    record: RecordId,
-    request_id: Uuid,
+    key: RequestKey<'_>,
     context: &Context,
 ) -> Result<StoredResponse, Status> {
     let time_left = context.time_remaining().unwrap_or(CallOptions::TIMEOUT_DEFAULT);
@@ -54,17 +52,17 @@ pub(super) async fn wait_for_result(
     let (mut first_failures, mut pause) = (None, PAUSE_MIN);
 
     loop {
-        let found = find(engine, record, false).await?;
+        let found = find(engine, key, false).await?;
         let (is_running, run_in, failures, stop) = match found.map(|found| (found.is_running, found.state)) {
             Some((is_running, FoundState::Open { run_in, failures, stop })) => {
                 (is_running, run_in, failures, stop)
             }
             Some((_, FoundState::Responded(Some(response)))) => return Ok(response),
             Some((_, FoundState::Responded(None))) => {
-                return statuses::without_running(ClaimResult::ResponseDiscarded, request_id, None);
+                return statuses::without_running(ClaimResult::ResponseDiscarded, key.request_id, None);
             }
             // A crash of the database has lost the request before its first step.
-            _ => return Err(statuses::commit_unresolved(request_id)),
+            _ => return Err(statuses::commit_unresolved(key.request_id)),
         };
 
         let has_failed_again = failures > *first_failures.get_or_insert(failures);
@@ -86,9 +84,10 @@ pub(super) async fn wait_for_result(
 
 pub(super) async fn find(
     engine: &Engine,
-    record: RecordId,
+    key: RequestKey<'_>,
     with_arguments: bool,
 ) -> Result<Option<FoundRequest>, Status> {
+    let record = engine.records().secret().record_id(key);
     let found = engine.store().find(record, with_arguments).await;
     found.map_err(|error| engine.records().handle_side_error(&error).with_executed(Executed::Unknown))
 }

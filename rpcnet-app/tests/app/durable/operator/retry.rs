@@ -37,8 +37,10 @@ async fn a_retry_releases_a_held_order() {
     shop.place(5).await.unwrap_err();
 
     shop.deploy(|ctx, tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
         ctx.run_infallible_step("invoice", async |_| "invoices/7".to_owned()).await?;
-        plain_order(ctx, tiers, cents).await
+        ctx.run_step("ship", |id| tiers.ship(id)).await?;
+        Ok(cents)
     })
     .await;
     let requests = shop.requests_as(OPERATOR).await;

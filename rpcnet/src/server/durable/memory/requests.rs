@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    time::Duration,
 };
 
 use tokio::time::Instant;
@@ -52,7 +53,7 @@ impl Row {
         RunHistory { age: now - self.opened_at, ..self.history }
     }
 
-    pub(super) fn run_in(&self, now: Instant) -> Option<std::time::Duration> {
+    pub(super) fn run_in(&self, now: Instant) -> Option<Duration> {
         self.run_at.map(|time| time.saturating_duration_since(now))
     }
 }
@@ -125,8 +126,11 @@ impl Requests {
     }
 
     pub(super) fn make_due(&mut self, id: RecordId) -> bool {
+        let first_of_lane = self.get(id).and_then(|row| self.lanes.get(&row.lane())?.first());
+        let before_first = first_of_lane.and_then(|(run_at, _)| run_at.checked_sub(Duration::from_nanos(1)));
+
         let make_due = |row: &mut Row| {
-            row.run_at = Some(row.opened_at);
+            row.run_at = before_first.into_iter().chain([row.opened_at]).min();
             (row.history.crashes, row.stop.obstacle) = (0, None);
         };
         self.is_open(id) && self.update(id, make_due).is_some()

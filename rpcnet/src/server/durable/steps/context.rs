@@ -13,7 +13,9 @@ use super::{
     step_error::StepError,
 };
 use crate::{
-    base::{CallError, Code, Executed, Reason, Status, error_text, log_limit::error_due},
+    base::{
+        CallError, Code, Executed, Reason, Status, error_text, log_limit::error_due, scheduling::requeue,
+    },
     call::{Context, step_call::current_step},
     codec::{Codec, CodecError, UnknownFields, decode_json},
     idempotency::{Obstacle, StepValue},
@@ -181,6 +183,8 @@ impl Context {
     /// Returns whether this request takes the new path of a changed handler. It is false for the requests that have already begun a step
     /// after this point, and true for all other requests. Each later run gets the same answer, once a step has followed it.
     ///
+    /// It is also true for a request that has begun the step which follows it on the new path, as after a deployment without this call.
+    ///
     /// Call it directly before the step that you insert, rename or remove:
     ///
     /// ```
@@ -246,6 +250,12 @@ impl Context {
 
         let reached = run.update(|progress| progress.reach(name))?;
         if let Reached::Stored { value, accepts_dropped_fields } = reached {
+            // In its first run, the step has let other branches begin theirs. A stream or a lock would otherwise keep them from that now.
+            let has_reached_all = run.progress.lock().has_reached_all();
+            if !has_reached_all {
+                requeue().await;
+            }
+
             let unknown_fields =
                 if accepts_dropped_fields { UnknownFields::Ignore } else { UnknownFields::Reject };
             return Ok(Entered::Stored(StoredStep { value, unknown_fields }));

@@ -109,6 +109,11 @@ impl Failure {
         Self { cause, ..self }
     }
 
+    /// Returns whether the handler has other steps than earlier runs.
+    pub(crate) fn is_misfit(&self) -> bool {
+        matches!(self.obstacle, Some(Obstacle::NewStep | Obstacle::UnreachedStep))
+    }
+
     pub(crate) fn outlook(&self) -> Outlook {
         match self.severity {
             Severity::Recorded | Severity::Transient | Severity::Moved => Outlook::Retried,

@@ -10,6 +10,7 @@
 mod context;
 mod failure;
 mod open_step;
+mod patches;
 mod progress;
 mod run;
 mod step_error;

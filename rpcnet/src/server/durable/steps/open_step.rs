@@ -195,8 +195,8 @@ impl Step {
             (StepEnd::Value(_), None) if self.has_unanswered_call() => Err(Failure::blocked(
                 Obstacle::OmittedCall,
                 name,
-                "has made no keyed call, but its earlier one has no response and may have taken effect; let the step make that call, or \
-                 check the data and allow the step (`--allow`)",
+                "has run without a keyed call, but its earlier one has no response, so both may have taken effect; let the step make that \
+                 call, or check the data and allow the step (`--allow`)",
             )),
             (StepEnd::Value(value), _) => Ok(value),
         }

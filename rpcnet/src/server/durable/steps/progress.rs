@@ -7,7 +7,10 @@ use std::{
 
 use uuid::Uuid;
 
-use super::failure::{Failure, Severity};
+use super::{
+    failure::{Failure, Severity},
+    patches::Patches,
+};
 use crate::{
     base::Status,
     idempotency::{Obstacle, RequestKey, StepRow, StepValue},
@@ -20,6 +23,9 @@ const STEPS_MAX: usize = 50_000;
 const VALUES_BYTES_MAX: usize = 4 << 20;
 
 const NAME_BYTES_MAX: usize = 512;
+
+/// The position of a new step: it follows all begun ones.
+pub(super) const NEW: usize = usize::MAX;
 
 const PATCH_ADVICE: &str = "deploy code that has that step, use `Context::patched` for a changed one, and give each loop a stable order";
 
@@ -34,8 +40,7 @@ pub(crate) struct Progress {
     /// The steps that earlier runs have begun, and that this one has not reached yet.
     unreached: BTreeSet<usize>,
     running: BTreeSet<usize>,
-    /// The answers of `Context::patched` that no step has followed yet. Other code can still take the request over until then.
-    new_patches: BTreeMap<String, bool>,
+    patches: Patches,
     changed: BTreeSet<usize>,
     /// The steps of the last writes, until they are on the disk.
     unconfirmed: BTreeSet<usize>,
@@ -74,7 +79,25 @@ impl Progress {
         }
     }
 
+    /// Returns the progress for a further run of the handler, if other answers of `Context::patched` can make it fit the begun steps.
+    pub(crate) fn with_other_patches(&mut self) -> Option<Self> {
+        // A slow branch can still have reached its steps after the failure.
+        let is_misfit = self.failure.as_ref().is_some_and(Failure::is_misfit) && !self.has_reached_all();
+        if !is_misfit || !self.running.is_empty() {
+            return None;
+        }
+        let patches = self.patches.next_combination()?;
+
+        let changed = self.take_last_changes().iter().map(|row| row.number as usize).collect();
+        Some(Self { patches, changed, ..Self::new(self.rows.clone(), self.gap_since) })
+    }
+
     pub(super) fn reach(&mut self, name: &str) -> Result<Reached, Status> {
+        if !self.patches.handle_step(name) {
+            let problem = "follows `Context::patched` on both paths, so no begun step shows which one the request has taken";
+            return Err(self.fail(Failure::blocked(Obstacle::NewStep, name, problem)));
+        }
+
         let Some(&index) = self.by_name.get(name) else { return Ok(Reached::New) };
         if !self.reached.insert(index) {
             return Err(self.fail(used_twice(name)));
@@ -88,9 +111,23 @@ impl Progress {
         })
     }
 
-    /// Returns whether a new step must wait until other branches of the handler have reached their steps.
-    pub(super) fn blocks_new_steps(&self) -> bool {
-        !self.unreached.is_empty() && self.failure.is_none() && !self.has_ended
+    pub(super) fn has_reached_all(&self) -> bool {
+        self.unreached.is_empty()
+    }
+
+    /// Returns whether the step at `position` must wait until other branches of the handler have reached the steps before it.
+    pub(super) fn blocks(&self, position: usize) -> bool {
+        let cannot_start = self.has_ended || position == NEW && self.failure.is_some();
+        !cannot_start && self.first_unreached_before(position).is_some()
+    }
+
+    /// Returns the position for [`blocks`](Self::blocks).
+    pub(super) fn position_of(&self, step: &Reached) -> usize {
+        match step {
+            Reached::WithoutValue(index) if self.rows[*index].is_unordered => 0,
+            Reached::WithoutValue(index) => *index,
+            _ => NEW,
+        }
     }
 
     /// Returns a number that rises while the handler can still reach further steps.
@@ -115,7 +152,7 @@ impl Progress {
         }
         self.check_may_continue(name)?;
 
-        if let Some(begun) = self.first_unreached() {
+        if let Some(begun) = self.first_unreached_before(NEW) {
             let problem = format!(
                 "is new, but this run has not reached step {begun:?}, which an earlier run has begun; {PATCH_ADVICE}, or check the data and \
                  allow the new step (`--allow`)"
@@ -124,7 +161,7 @@ impl Progress {
         }
         self.check_room(name)?;
 
-        for (patch, answer) in std::mem::take(&mut self.new_patches) {
+        for (patch, answer) in std::mem::take(&mut self.patches.answers) {
             let index = self.add(patch, Uuid::nil());
             let value = StepValue { json: answer.to_string(), is_error: false };
             (self.rows[index].value, self.rows[index].is_optional) = (Some(value), true);
@@ -145,6 +182,15 @@ impl Progress {
 
         if self.rows[index].is_optional || !is_only_step_failure || self.has_ended {
             self.check_may_continue(&self.rows[index].name.clone())?;
+        }
+
+        // Suppose that a rollback has removed the step `discount`. The charge would then run at the full price.
+        if let Some(begun) = self.first_unreached_before(self.position_of(&Reached::WithoutValue(index))) {
+            let problem = format!(
+                "has followed step {begun:?} in an earlier run, but this run has not reached that one; {PATCH_ADVICE}, or check the data \
+                 and allow the step (`--allow`)"
+            );
+            return Err(self.fail(Failure::blocked(Obstacle::NewStep, &self.rows[index].name, &problem)));
         }
         Ok(self.start(now, index))
     }
@@ -188,7 +234,8 @@ impl Progress {
     }
 
     fn check_room(&mut self, name: &str) -> Result<(), Status> {
-        let longest = self.new_patches.keys().map(String::as_str).chain([name]).max_by_key(|name| name.len());
+        let longest =
+            self.patches.answers.keys().map(String::as_str).chain([name]).max_by_key(|name| name.len());
         let longest = longest.unwrap_or(name);
 
         let problem = if longest.len() > NAME_BYTES_MAX {
@@ -196,7 +243,7 @@ impl Progress {
                 "has a name of {} bytes, and the limit is {NAME_BYTES_MAX}; use a key instead of the data",
                 longest.len()
             )
-        } else if self.rows.len() + self.new_patches.len() >= STEPS_MAX {
+        } else if self.rows.len() + self.patches.answers.len() >= STEPS_MAX {
             format!(
                 "exceeds the limit of {STEPS_MAX} steps per request; handle several items per step, or split the request"
             )
@@ -210,13 +257,13 @@ impl Progress {
         Err(self.fail(failure))
     }
 
-    /// Returns the stored answer for a patch, or else whether the run has reached all begun steps.
+    /// Returns the answer for a patch, which is stored with the next new step.
     pub(super) fn patched(&mut self, name: &str) -> bool {
         let name = format!("patched({name:?})");
 
         match self.by_name.get(&name) {
             Some(index) => self.rows[*index].value.as_ref().is_some_and(|value| value.json == "true"),
-            None => *self.new_patches.entry(name).or_insert(self.unreached.is_empty()),
+            None => self.patches.answer(name, !self.unreached.is_empty()),
         }
     }
 
@@ -290,7 +337,7 @@ impl Progress {
                 &self.rows[*index].name,
                 "still runs at the end of the handler; await each step",
             )
-        } else if let Some(begun) = self.first_unreached() {
+        } else if let Some(begun) = self.first_unreached_before(NEW) {
             let problem = format!(
                 "was begun by an earlier run, and this one ends without reaching it; {PATCH_ADVICE}, or check the data and skip the step if \
                  it has no value (`--skip`)"
@@ -312,8 +359,8 @@ impl Progress {
         self.has_ended
     }
 
-    fn first_unreached(&self) -> Option<&str> {
-        self.unreached.first().map(|index| self.rows[*index].name.as_str())
+    fn first_unreached_before(&self, position: usize) -> Option<&str> {
+        self.unreached.range(..position).next().map(|index| self.rows[*index].name.as_str())
     }
 
     /// Returns the steps for the next write, including those of a last one without a confirmation.
@@ -334,5 +381,9 @@ impl Progress {
 }
 
 fn used_twice(name: &str) -> Failure {
-    Failure::blocked(Obstacle::Handler, name, "is used twice; give each step its own name")
+    Failure::blocked(
+        Obstacle::Handler,
+        name,
+        "is used twice; give each step its own name, and in a loop that of its item, since a position can change between runs",
+    )
 }

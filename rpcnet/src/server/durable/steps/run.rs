@@ -1,6 +1,6 @@
 //! One run of a durable request, as its handler sees it through its context.
 
-use std::{any::Any, convert::Infallible, sync::Arc, time::Duration};
+use std::{any::Any, collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -10,7 +10,7 @@ use tokio::{
 
 use super::{
     failure::{Failure, Severity},
-    progress::{Progress, Reached, Started},
+    progress::{NEW, Progress, Reached, Started},
 };
 use crate::{
     base::{Status, log_limit::warning_due},
@@ -22,7 +22,7 @@ use crate::{
     server::durable::report::{WarnedCalls, log},
 };
 
-/// The time for which a new step waits while no other branch of the handler runs or reaches a step. Such a branch can be waiting for a
+/// The time for which a step waits while no other branch of the handler runs or reaches a step. Such a branch can be waiting for a
 /// query outside of its steps.
 const BRANCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -42,8 +42,8 @@ pub(crate) struct Run {
     is_shared: bool,
     /// The steps that wait for the next write.
     waiting_for_write: Mutex<Vec<(Urgency, oneshot::Sender<()>)>>,
-    /// The new steps that wait for other branches.
-    waiting_for_branches: Mutex<Vec<oneshot::Sender<()>>>,
+    /// The steps that wait for other branches, by their positions.
+    waiting_for_branches: Mutex<BTreeMap<usize, Vec<oneshot::Sender<()>>>>,
     changed: Notify,
     missing_results: Mutex<MissingResults>,
     final_errors: FinalErrors,
@@ -102,13 +102,19 @@ impl Run {
         matches!(self.claimed.reported_outcome(), Some(RequestOutcome::Unknown))
     }
 
-    /// Changes the progress, and wakes the new steps that no longer have to wait.
+    /// Changes the progress, and wakes the steps that no longer have to wait.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> T {
         let mut progress = self.progress.lock();
         let result = change(&mut progress);
 
-        if !progress.blocks_new_steps() {
-            self.waiting_for_branches.lock().clear();
+        let mut waiting = self.waiting_for_branches.lock();
+        while let Some(first) = waiting.first_entry()
+            && !progress.blocks(*first.key())
+        {
+            first.remove();
+        }
+        if !progress.blocks(NEW) {
+            waiting.remove(&NEW);
         }
         result
     }
@@ -124,9 +130,7 @@ impl Run {
         name: &str,
         reached: &Reached,
     ) -> Result<Started, Status> {
-        if matches!(reached, Reached::New) {
-            self.wait_for_branches().await;
-        }
+        self.wait_for_branches(reached).await;
 
         if self.committed_response().is_some() {
             return Err(self.fail(Failure::blocked(
@@ -146,15 +150,16 @@ impl Run {
         })
     }
 
-    async fn wait_for_branches(&self) {
+    async fn wait_for_branches(&self, step: &Reached) {
         let (mut unblocked, mut last_activity) = {
             let progress = self.progress.lock();
-            if !progress.blocks_new_steps() {
+            let position = progress.position_of(step);
+            if !progress.blocks(position) {
                 return;
             }
 
             let (sender, unblocked) = oneshot::channel();
-            self.waiting_for_branches.lock().push(sender);
+            self.waiting_for_branches.lock().entry(position).or_default().push(sender);
             (unblocked, progress.activity())
         };
 
@@ -166,7 +171,7 @@ impl Run {
         }
     }
 
-    /// Keeps the new steps of other branches waiting for as long as the handler polls this future. A step in a stream that the handler
+    /// Keeps the steps of other branches waiting for as long as the handler polls this future. A step in a stream that the handler
     /// does not read would otherwise keep them waiting for ever.
     pub(super) async fn show_activity(&self) -> Infallible {
         loop {
@@ -192,7 +197,7 @@ impl Run {
     }
 
     /// Lets the writer store a new value, without a wait for that.
-    pub(super) fn write_soon(&self) {
+    pub(crate) fn write_soon(&self) {
         self.changed.notify_one();
     }
 
