@@ -121,7 +121,7 @@ impl History {
 
     /// Returns the start of the first run that can have left a keyed step in doubt.
     ///
-    /// `interruptions` are the times at which checkout could not write to its store.
+    /// `interruptions` are the times at which a call could lose its response, or checkout could not write to its store.
     pub fn in_doubt_since(&self, order: u32, interruptions: &[Range<Duration>]) -> Option<Duration> {
         let entries = self.entries(order);
 

@@ -262,13 +262,17 @@ impl Run {
     /// Returns whether a step was in doubt for a whole window, or during a crash of a service without `rerun`.
     fn may_be_refused(&self, order: Order, history: &History) -> bool {
         let interruptions = self.interruptions.borrow();
-        let Some(since) = history.in_doubt_since(order.number, &interruptions[CHECKOUT]) else {
-            return false;
-        };
+        let in_doubt_since = |faults: &[Range<Duration>]| history.in_doubt_since(order.number, faults);
 
-        if order.case == Case::WithoutRerun && interruptions[PAYMENT].iter().any(|time| time.end >= since) {
+        if order.case == Case::WithoutRerun
+            && let Some(since) = in_doubt_since(&interruptions[CHECKOUT])
+            && interruptions[PAYMENT].iter().any(|time| time.end >= since)
+        {
             return true;
         }
+
+        // A call also loses its response if its service is killed.
+        let Some(since) = in_doubt_since(&interruptions.concat()) else { return false };
         let refused_at = history.times(order.number, Event::WindowExceeded).next();
         refused_at.is_some_and(|time| time >= since + self.plan.window)
     }
