@@ -339,8 +339,12 @@ async fn a_failed_query_in_one_branch_does_not_put_an_old_order_on_the_new_path(
                 Ok::<u64, ShopError>(ctx.run_infallible_step("discount", async |_| 1).await?)
             };
 
-            let (charged, discount) =
-                tokio::join!(ctx.run_step("charge", |id| tiers.charge(id, cents + fee)), discount);
+            let charge = async {
+                sleep(2 * SECOND).await;
+                ctx.run_step("charge", |id| tiers.charge(id, cents + fee)).await
+            };
+
+            let (charged, discount) = tokio::join!(charge, discount);
             Ok(charged? - discount?)
         }
     })

@@ -1,5 +1,6 @@
 //! Steps in parallel branches, and the steps that a handler nests, repeats or drops.
 
+use futures_util::{StreamExt, stream};
 use tokio::{task::JoinSet, time::timeout};
 
 use super::*;
@@ -222,18 +223,159 @@ async fn a_stored_step_lets_the_other_branch_take_a_lock_first_as_in_its_first_r
     shop.deploy(|ctx, tiers, cents| async move {
         let lock = tokio::sync::Mutex::new(());
         let deliver = async {
-            ctx.run_infallible_step("label", async |_| ()).await?;
+            ctx.run_infallible_step("label", |_| sleep(SECOND)).await?;
             let _guard = lock.lock().await;
             Ok::<_, ShopError>(ctx.run_step("ship", |id| tiers.ship(id)).await?)
         };
         let pay = async {
+            ctx.run_infallible_step("price", async |_| ()).await?;
+            ctx.run_infallible_step("tax", async |_| ()).await?;
             let _guard = lock.lock().await;
-            ctx.run_step("charge", |id| tiers.charge(id, cents)).await
+            Ok::<_, ShopError>(ctx.run_step("charge", |id| tiers.charge(id, cents)).await?)
         };
 
         let (delivered, charged) = tokio::join!(biased; deliver, pay);
-        delivered?;
-        Ok(charged?)
+        delivered.and(charged)
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_does_not_hide_the_stored_value_of_a_step() {
+    let order = |is_parallel: bool, is_late: bool| {
+        move |ctx: Context, tiers: Tiers, cents| async move {
+            let pay = async {
+                tokio::select! {
+                    biased;
+                    paid = ctx.run_step("charge", |id| tiers.charge(id, cents)) => paid.ok(),
+                    () = std::future::ready(()), if is_late => None,
+                }
+            };
+            let ship = ctx.run_step("ship", |id| tiers.ship(id));
+
+            let (paid, shipped) =
+                if is_parallel { tokio::join!(biased; pay, ship) } else { (pay.await, ship.await) };
+            shipped?;
+            paid.ok_or_else(|| ctx.final_error(ShopError::Declined))
+        }
+    };
+
+    for is_parallel in [false, true] {
+        let mut shop = Shop::start().await;
+        shop.set_warehouse_down(true);
+        shop.deploy(order(is_parallel, false)).await;
+        shop.assert_continued(5).await;
+
+        shop.deploy(order(is_parallel, true)).await;
+        shop.set_warehouse_down(false);
+        sleep(2 * MINUTE).await;
+
+        if is_parallel {
+            assert_contains(shop.assert_continued(5).await, &[r#"step "charge""#]);
+            shop.deploy(order(is_parallel, false)).await;
+            shop.assert_finishes().await;
+        }
+        assert_eq!(shop.place(5).await.unwrap(), 5);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_steps_of_a_join_can_become_a_loop_without_a_wait_for_each() {
+    let names = || (0..50).map(|item| format!("item {item}"));
+    let mut shop = Shop::start().await;
+    shop.deploy(move |ctx, _, _| async move {
+        let run_step = |name: String| {
+            let ctx = ctx.clone();
+            async move { ctx.run_infallible_step(&name, async |_| ()).await.unwrap() }
+        };
+        names().map(run_step).collect::<JoinSet<_>>().join_all().await;
+        provider_is_down().await
+    })
+    .await;
+    shop.assert_continued(5).await;
+
+    shop.deploy(move |ctx, _, cents| async move {
+        for name in names() {
+            ctx.run_infallible_step(&name, async |_| ()).await?;
+        }
+        Ok(cents)
+    })
+    .await;
+    shop.assert_finished_within(20 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn branches_get_a_lock_in_the_order_of_their_first_run() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        let lock = tokio::sync::Mutex::new(());
+        let (ctx, tiers, lock) = (&ctx, &tiers, &lock);
+        let branch = |name: &'static str, quote_time: Duration| async move {
+            ctx.run_infallible_step(&format!("quote {name}"), |_| sleep(quote_time)).await?;
+
+            let _guard = lock.lock().await;
+            match name {
+                "ship" => ctx.run_step(name, |id| tiers.ship(id)).await?,
+                "charge" => _ = ctx.run_step(name, |id| tiers.charge(id, cents)).await?,
+                _ => ctx.run_infallible_step(name, |_| sleep(3 * SECOND)).await?,
+            }
+            Ok::<_, ShopError>(cents)
+        };
+
+        let (packed, shipped, charged) =
+            tokio::join!(biased; branch("pack", Duration::ZERO), branch("ship", 2 * SECOND), branch("charge", SECOND));
+        packed.and(shipped).and(charged)
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_join_drops_no_stored_step_that_has_ended_first() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        let charge = async { Ok(ctx.run_step("charge", |id| tiers.charge(id, cents)).await?) };
+        let express = async {
+            ctx.run_infallible_step("express", |_| sleep(SECOND)).await?;
+            Err::<(), _>(ShopError::Declined)
+        };
+        assert_eq!(tokio::try_join!(biased; charge, express), Err(ShopError::Declined));
+
+        ctx.run_step("ship", |id| tiers.ship(id)).await?;
+        Ok(cents)
+    })
+    .await;
+
+    shop.assert_continued(5).await;
+    shop.assert_finishes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_over_a_stream_of_steps_can_run_steps_itself() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        let quote = |item: u32| {
+            let (ctx, time) = (ctx.clone(), if item == 1 { 2 * SECOND } else { SECOND / 10 });
+            async move { ctx.run_infallible_step(&format!("quote {item}"), |_| sleep(time)).await.map(|()| item) }
+        };
+
+        let mut quotes = stream::iter(0..6).map(quote).buffered(3);
+        while let Some(item) = quotes.next().await {
+            match item? {
+                0 => _ = ctx.run_step("charge", |id| tiers.charge(id, cents)).await?,
+                1 => ctx.run_step("ship", |id| tiers.ship(id)).await?,
+                _ => {}
+            }
+        }
+        Ok(cents)
     })
     .await;
 

@@ -25,8 +25,8 @@ pub(super) const REQUEST_COLUMNS: &str = "\
 
 /// The columns of the step `s`.
 pub(super) const STEP_COLUMNS: &str = "\
-    s.number, s.name, uuid_send(s.id) AS step_id, s.value, s.is_error, s.called_method, s.call_state, s.is_optional, s.is_unordered, \
-    s.accepts_dropped_fields AS step_accepts_dropped_fields, s.earlier_calls, \
+    s.number, s.name, uuid_send(s.id) AS step_id, s.value, s.is_error, s.called_method, s.call_state, s.is_optional, s.waits_for, \
+    s.end_number, s.accepts_dropped_fields AS step_accepts_dropped_fields, s.earlier_calls, \
     (extract(epoch FROM clock_timestamp() - s.in_doubt_since) * 1000000)::bigint AS doubt_micros";
 
 /// Returns the rows of one statement among those of its transaction.
@@ -103,7 +103,8 @@ pub(super) fn parse_step(row: &PgRow, sent_at: Instant) -> Result<Option<StepRow
         in_doubt_since: parse_since(row, "doubt_micros", sent_at)?,
         call,
         is_optional: row.try_get("is_optional")?,
-        is_unordered: row.try_get("is_unordered")?,
+        waits_for: row.try_get::<Option<i32>, _>("waits_for")?.map(i32::cast_unsigned),
+        end_number: row.try_get::<Option<i32>, _>("end_number")?.map(i32::cast_unsigned),
         accepts_dropped_fields: row.try_get("step_accepts_dropped_fields")?,
         earlier_calls: parse_utf8(row, "earlier_calls")?,
     }))

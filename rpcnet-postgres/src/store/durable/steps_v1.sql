@@ -28,9 +28,10 @@ CREATE TABLE rpcnet.steps (
     in_doubt_since timestamptz,     -- from when its keyed call may have reached a server
     called_method bigint,
     number integer NOT NULL,
+    waits_for integer,              -- how many steps a rerun reaches before it runs this one, or returns its value
+    end_number integer,             -- the position of its value among those of its request
     is_error boolean NOT NULL,      -- whether the value is the error of the called method
     is_optional boolean NOT NULL,   -- whether a run need not reach it
-    is_unordered boolean NOT NULL,  -- whether it may run before a run has reached those with lower numbers
     accepts_dropped_fields boolean NOT NULL,
     call_state text,                -- sent, interrupted, failed or answered
     name bytea NOT NULL,
@@ -42,7 +43,7 @@ CREATE TABLE rpcnet.steps (
 -- A step in a write. With the type of the table, a new column would break the running workers.
 CREATE TYPE rpcnet.step_change AS (
     number integer, name bytea, id uuid, value bytea, is_error boolean, doubt_age interval, called_method bigint, call_state text,
-    is_optional boolean, is_unordered boolean, accepts_dropped_fields boolean, earlier_calls bytea
+    is_optional boolean, waits_for integer, end_number integer, accepts_dropped_fields boolean, earlier_calls bytea
 );
 
 -- A claimed request, one of its steps, or the times up to which a search has looked.
@@ -140,11 +141,11 @@ BEGIN
     END IF;
 
     INSERT INTO rpcnet.steps AS s (
-        request, number, name, id, value, is_error, in_doubt_since, called_method, call_state, is_optional, is_unordered,
-        accepts_dropped_fields, earlier_calls
+        request, number, name, id, value, is_error, in_doubt_since, called_method, call_state, is_optional, waits_for,
+        end_number, accepts_dropped_fields, earlier_calls
     ) SELECT
         p_id, number, name, id, value, is_error, clock_timestamp() - doubt_age, called_method, call_state, is_optional,
-        is_unordered, accepts_dropped_fields, earlier_calls
+        waits_for, end_number, accepts_dropped_fields, earlier_calls
     FROM unnest(p_steps) ON CONFLICT (request, number) DO UPDATE SET
         id = excluded.id,
         value = coalesce(s.value, excluded.value),
@@ -154,7 +155,8 @@ BEGIN
         called_method = coalesce(excluded.called_method, CASE WHEN NOT p_is_last THEN s.called_method END),
         call_state = coalesce(excluded.call_state, CASE WHEN NOT p_is_last THEN s.call_state END),
         is_optional = excluded.is_optional AND (p_is_last OR s.is_optional),
-        is_unordered = excluded.is_unordered,
+        waits_for = excluded.waits_for,
+        end_number = excluded.end_number,
         accepts_dropped_fields = excluded.accepts_dropped_fields,
         earlier_calls = excluded.earlier_calls
     WHERE p_is_last OR s.value IS NULL;

@@ -124,7 +124,7 @@ pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Writte
 /// Returns a value of the type `step_change`.
 fn step_sql(step: &StepRow) -> String {
     format!(
-        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         step.number,
         bytea(Some(step.name.as_bytes())),
         uuid(step.id.as_u128()),
@@ -134,7 +134,8 @@ fn step_sql(step: &StepRow) -> String {
         or_null(step.call.map(|call| bigint(call.method))),
         or_null(step.call.map(|call| format!("'{}'", call.state.as_str()))),
         step.is_optional,
-        step.is_unordered,
+        or_null(step.waits_for.map(|count| count.to_string())),
+        or_null(step.end_number.map(|number| number.to_string())),
         step.accepts_dropped_fields,
         bytea(step.earlier_calls.as_deref().map(str::as_bytes)),
     )

@@ -24,8 +24,11 @@ pub struct StepRow {
     pub call: Option<StepCallMark>,
     /// Whether a run need not reach it: an operator has allowed or skipped it, or it is the answer of `Context::patched`.
     pub is_optional: bool,
-    /// Whether an operator has allowed it to run before a run has reached the steps with lower numbers.
-    pub is_unordered: bool,
+    /// The number of steps that a rerun reaches before it runs this one, or returns its value. Without a value, it is 0 if an operator has
+    /// allowed the step, and `None` if an earlier release has begun it.
+    pub waits_for: Option<u32>,
+    /// The position of its value among those of its request, from 1. It is `None` for a patch, and for a value of an earlier release.
+    pub end_number: Option<u32>,
     /// Whether an operator has accepted that a run drops fields of its value.
     pub accepts_dropped_fields: bool,
     /// The calls that an earlier release has recorded for it, in JSON.
@@ -43,7 +46,8 @@ impl StepRow {
             in_doubt_since: None,
             call: None,
             is_optional: false,
-            is_unordered: false,
+            waits_for: Some(number),
+            end_number: None,
             accepts_dropped_fields: false,
             earlier_calls: None,
         }

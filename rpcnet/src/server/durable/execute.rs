@@ -1,6 +1,6 @@
 //! Runs the handler of a durable request once. Then it ends the request, or leaves it open for the next run.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
@@ -140,10 +140,15 @@ async fn run_handler(
     // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
     requeue().await;
 
+    let handler = poll_fn(|cx| {
+        let poll = Pin::new(&mut execution).poll(cx);
+        run.progress.lock().handle_pause();
+        poll
+    });
     let result = tokio::select! {
         biased;
         () = held.lost() => Err(StoreError::Fenced),
-        result = &mut execution => Ok(result),
+        result = handler => Ok(result),
         error = write_steps(held, run) => Err(error),
     };
 

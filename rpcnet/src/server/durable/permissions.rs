@@ -55,7 +55,7 @@ impl Obstructed<'_> {
         if row.value.is_some() {
             return Err(format!("step {name:?} is no longer new, so it needs no permission"));
         }
-        Ok(StepRow { is_unordered: true, ..row })
+        Ok(StepRow { waits_for: Some(0), ..row })
     }
 
     /// Without a refusal or a recorded error, the first call can still take effect beside the new one.
@@ -71,7 +71,7 @@ impl Obstructed<'_> {
             Some(row) => row.clone(),
             None => self.refused_step(name, &[Obstacle::Refused])?,
         };
-        Ok(StepRow { is_unordered: row.is_unordered, ..StepRow::new(row.number, name.to_owned(), id) })
+        Ok(StepRow { waits_for: row.waits_for, ..StepRow::new(row.number, name.to_owned(), id) })
     }
 
     fn skip(&mut self, name: &str) -> Result<StepRow, String> {

@@ -65,7 +65,7 @@ impl Conversion {
     fn add(&mut self, request: RequestKey<'_>, step: Step) {
         let id = step.new_id.unwrap_or_else(|| request.step_id(&step.name));
         let mut row = StepRow::new(self.rows.len() as u32, step.name.clone(), id);
-        row.is_optional = !has_begun(&step);
+        (row.is_optional, row.waits_for) = (!has_begun(&step), None);
 
         let first_of = |kind| step.calls.iter().find(|call| call.id.kind == kind);
 

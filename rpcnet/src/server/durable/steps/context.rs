@@ -13,9 +13,7 @@ use super::{
     step_error::StepError,
 };
 use crate::{
-    base::{
-        CallError, Code, Executed, Reason, Status, error_text, log_limit::error_due, scheduling::requeue,
-    },
+    base::{CallError, Code, Executed, Reason, Status, error_text, log_limit::error_due},
     call::{Context, step_call::current_step},
     codec::{Codec, CodecError, UnknownFields, decode_json},
     idempotency::{Obstacle, StepValue},
@@ -249,11 +247,9 @@ impl Context {
         }
 
         let reached = run.update(|progress| progress.reach(name))?;
-        if let Reached::Stored { value, accepts_dropped_fields } = reached {
-            // In its first run, the step has let other branches begin theirs. A stream or a lock would otherwise keep them from that now.
-            let has_reached_all = run.progress.lock().has_reached_all();
-            if !has_reached_all {
-                requeue().await;
+        if let Reached::Stored { value, accepts_dropped_fields, end } = reached {
+            if let Some(end) = end {
+                run.wait_as_in_first_run(end, name).await;
             }
 
             let unknown_fields =

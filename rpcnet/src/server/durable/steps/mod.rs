@@ -12,6 +12,7 @@ mod failure;
 mod open_step;
 mod patches;
 mod progress;
+mod replay;
 mod run;
 mod step_error;
 

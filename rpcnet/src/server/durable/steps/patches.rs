@@ -20,8 +20,9 @@ pub(super) struct Patches {
     early_count_max: u32,
     /// The early patches since the last step, with their answers.
     before_next_step: Vec<(String, bool)>,
-    /// The step that has followed each early patch on its old path.
+    /// The step that has directly followed each early patch on its old path.
     old_steps: BTreeMap<String, String>,
+    lacks_evidence: bool,
 }
 
 impl Patches {
@@ -40,20 +41,27 @@ impl Patches {
         answer
     }
 
-    /// Notes the next step of the handler. Returns false if an early patch is true, and has led to the same step as on its old path.
+    /// Notes the next step of the handler. Returns false if an early patch is true, unless its two paths lead directly to different steps.
     ///
-    /// The begun steps are no evidence for such an answer. The old path can have missed one for another reason, such as a failed query.
+    /// The begun steps are otherwise no evidence for that answer. The old path can have missed one for another reason, such as a failed query.
     pub(super) fn handle_step(&mut self, step: &str) -> bool {
-        let mut has_evidence = true;
-
         for (patch, answer) in self.before_next_step.drain(..) {
             if answer {
-                has_evidence &= self.old_steps.get(&patch).is_none_or(|old_step| old_step != step);
+                self.lacks_evidence |= self.old_steps.get(&patch).is_none_or(|old_step| old_step == step);
             } else {
                 self.old_steps.insert(patch, step.to_owned());
             }
         }
-        has_evidence
+        !self.lacks_evidence
+    }
+
+    /// Notes that the handler waits. With two branches that wait, either one can reach the next step.
+    pub(super) fn handle_pause(&mut self) {
+        self.lacks_evidence |= self.before_next_step.drain(..).any(|(_, answer)| answer);
+    }
+
+    pub(super) fn has_early(&self) -> bool {
+        self.early_count > 0
     }
 
     /// Returns `None` if each combination was tried.

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::{
     failure::{Failure, Severity},
     patches::Patches,
+    replay::{Event, Replay},
 };
 use crate::{
     base::Status,
@@ -41,6 +42,7 @@ pub(crate) struct Progress {
     unreached: BTreeSet<usize>,
     running: BTreeSet<usize>,
     patches: Patches,
+    replay: Replay,
     changed: BTreeSet<usize>,
     /// The steps of the last writes, until they are on the disk.
     unconfirmed: BTreeSet<usize>,
@@ -54,9 +56,18 @@ pub(crate) struct Progress {
 /// The state in which a run finds a step.
 #[derive(Debug)]
 pub(super) enum Reached {
-    Stored { value: StepValue, accepts_dropped_fields: bool },
+    Stored { value: StepValue, accepts_dropped_fields: bool, end: Option<Event> },
     WithoutValue(usize),
     New,
+}
+
+/// The reason for which a step waits for other branches of the handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Wait {
+    /// It runs once the steps before this position are reached.
+    Start(usize),
+    /// It returns its stored value once the events before this one are repeated.
+    Value(Event),
 }
 
 /// A step that may run once its start is stored.
@@ -73,6 +84,7 @@ impl Progress {
             by_name: rows.iter().map(|row| row.name.clone()).zip(0..).collect(),
             unreached: (0..rows.len()).filter(|index| !rows[*index].is_optional).collect(),
             value_bytes: rows.iter().flat_map(|row| &row.value).map(|value| value.json.len()).sum(),
+            replay: Replay::new(&rows),
             rows,
             gap_since,
             ..Self::default()
@@ -82,7 +94,7 @@ impl Progress {
     /// Returns the progress for a further run of the handler, if other answers of `Context::patched` can make it fit the begun steps.
     pub(crate) fn with_other_patches(&mut self) -> Option<Self> {
         // A slow branch can still have reached its steps after the failure.
-        let is_misfit = self.failure.as_ref().is_some_and(Failure::is_misfit) && !self.has_reached_all();
+        let is_misfit = self.failure.as_ref().is_some_and(Failure::is_misfit) && !self.unreached.is_empty();
         if !is_misfit || !self.running.is_empty() {
             return None;
         }
@@ -94,7 +106,7 @@ impl Progress {
 
     pub(super) fn reach(&mut self, name: &str) -> Result<Reached, Status> {
         if !self.patches.handle_step(name) {
-            let problem = "follows `Context::patched` on both paths, so no begun step shows which one the request has taken";
+            let problem = "does not show which path of `Context::patched` the request has taken";
             return Err(self.fail(Failure::blocked(Obstacle::NewStep, name, problem)));
         }
 
@@ -104,30 +116,52 @@ impl Progress {
         }
         self.unreached.remove(&index);
 
-        let StepRow { value, accepts_dropped_fields, .. } = &self.rows[index];
-        Ok(match value.clone() {
-            Some(value) => Reached::Stored { value, accepts_dropped_fields: *accepts_dropped_fields },
+        let row = &self.rows[index];
+        self.replay.handle_reached(row);
+
+        Ok(match row.value.clone() {
+            Some(value) => Reached::Stored {
+                value,
+                accepts_dropped_fields: row.accepts_dropped_fields,
+                end: Event::end_of(row),
+            },
             None => Reached::WithoutValue(index),
         })
     }
 
-    pub(super) fn has_reached_all(&self) -> bool {
-        self.unreached.is_empty()
+    /// Returns whether a step must still wait for other branches of the handler.
+    pub(super) fn blocks(&self, wait: Wait) -> bool {
+        let is_pending = match wait {
+            Wait::Start(NEW) if self.failure.is_some() => false,
+            Wait::Start(position) => self.first_unreached_before(position).is_some(),
+            Wait::Value(end) => self.replay.has_event_before(end),
+        };
+        is_pending && self.has_only_step_failures() && !self.has_ended
     }
 
-    /// Returns whether the step at `position` must wait until other branches of the handler have reached the steps before it.
-    pub(super) fn blocks(&self, position: usize) -> bool {
-        let cannot_start = self.has_ended || position == NEW && self.failure.is_some();
-        !cannot_start && self.first_unreached_before(position).is_some()
+    pub(super) fn handle_value_returned(&mut self, end: Event) {
+        self.replay.handle_returned(end);
+        self.handle_sign_of_life();
     }
 
-    /// Returns the position for [`blocks`](Self::blocks).
-    pub(super) fn position_of(&self, step: &Reached) -> usize {
-        match step {
-            Reached::WithoutValue(index) if self.rows[*index].is_unordered => 0,
-            Reached::WithoutValue(index) => *index,
-            _ => NEW,
+    /// Returns the number of steps that a run must reach before it repeats this one.
+    pub(super) fn position_of(&self, index: usize) -> usize {
+        match self.rows[index].waits_for {
+            Some(count) => count as usize,
+            // The order of an earlier release is not certain. But a wrong answer of a patch must not let the step run.
+            None if self.patches.has_early() => index,
+            None => 0,
         }
+    }
+
+    pub(crate) fn handle_pause(&mut self) {
+        self.patches.handle_pause();
+    }
+
+    fn has_only_step_failures(&self) -> bool {
+        self.failure.as_ref().is_none_or(|failure| {
+            matches!(failure.severity, Severity::Recorded | Severity::Transient | Severity::Lasting)
+        })
     }
 
     /// Returns a number that rises while the handler can still reach further steps.
@@ -176,16 +210,12 @@ impl Progress {
     ///
     /// It also runs after the failure of another step. The two are parallel, and that one could otherwise fail first in each run.
     pub(super) fn restart(&mut self, now: Instant, index: usize) -> Result<Started, Status> {
-        let is_only_step_failure = self.failure.as_ref().is_some_and(|failure| {
-            matches!(failure.severity, Severity::Recorded | Severity::Transient | Severity::Lasting)
-        });
-
-        if self.rows[index].is_optional || !is_only_step_failure || self.has_ended {
+        if self.rows[index].is_optional || !self.has_only_step_failures() || self.has_ended {
             self.check_may_continue(&self.rows[index].name.clone())?;
         }
 
         // Suppose that a rollback has removed the step `discount`. The charge would then run at the full price.
-        if let Some(begun) = self.first_unreached_before(self.position_of(&Reached::WithoutValue(index))) {
+        if let Some(begun) = self.first_unreached_before(self.position_of(index)) {
             let problem = format!(
                 "has followed step {begun:?} in an earlier run, but this run has not reached that one; {PATCH_ADVICE}, or check the data \
                  and allow the step (`--allow`)"
@@ -287,8 +317,12 @@ impl Progress {
         }
 
         self.value_bytes += bytes;
+        let reached = self.unreached.first().copied().unwrap_or(self.rows.len());
+        let end_number = self.replay.next_end_number();
+
         let row = self.row_mut(index);
         (row.value, row.earlier_calls) = (Some(value), None);
+        (row.waits_for, row.end_number) = (Some(reached as u32), Some(end_number));
         Ok(())
     }
 

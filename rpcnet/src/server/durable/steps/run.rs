@@ -10,7 +10,8 @@ use tokio::{
 
 use super::{
     failure::{Failure, Severity},
-    progress::{NEW, Progress, Reached, Started},
+    progress::{NEW, Progress, Reached, Started, Wait},
+    replay::Event,
 };
 use crate::{
     base::{Status, log_limit::warning_due},
@@ -42,8 +43,8 @@ pub(crate) struct Run {
     is_shared: bool,
     /// The steps that wait for the next write.
     waiting_for_write: Mutex<Vec<(Urgency, oneshot::Sender<()>)>>,
-    /// The steps that wait for other branches, by their positions.
-    waiting_for_branches: Mutex<BTreeMap<usize, Vec<oneshot::Sender<()>>>>,
+    /// The steps that wait for other branches.
+    waiting_for_branches: Mutex<BTreeMap<Wait, Vec<oneshot::Sender<()>>>>,
     changed: Notify,
     missing_results: Mutex<MissingResults>,
     final_errors: FinalErrors,
@@ -108,13 +109,12 @@ impl Run {
         let result = change(&mut progress);
 
         let mut waiting = self.waiting_for_branches.lock();
-        while let Some(first) = waiting.first_entry()
-            && !progress.blocks(*first.key())
-        {
-            first.remove();
-        }
-        if !progress.blocks(NEW) {
-            waiting.remove(&NEW);
+        for first in [Wait::Start(0), Wait::Start(NEW), Wait::Value(Event::FIRST)] {
+            while let Some(wait) = waiting.range(first..).next().map(|(wait, _)| *wait)
+                && !progress.blocks(wait)
+            {
+                waiting.remove(&wait);
+            }
         }
         result
     }
@@ -130,7 +130,11 @@ impl Run {
         name: &str,
         reached: &Reached,
     ) -> Result<Started, Status> {
-        self.wait_for_branches(reached).await;
+        let position = match reached {
+            Reached::WithoutValue(index) => self.progress.lock().position_of(*index),
+            _ => NEW,
+        };
+        self.wait_for_branches(Wait::Start(position)).await;
 
         if self.committed_response().is_some() {
             return Err(self.fail(Failure::blocked(
@@ -150,16 +154,33 @@ impl Run {
         })
     }
 
-    async fn wait_for_branches(&self, step: &Reached) {
+    /// Delays a stored value until the run has repeated the events before its end.
+    pub(super) async fn wait_as_in_first_run(&self, end: Event, name: &str) {
+        /// A handler that drops the step could take it for one without a value, as after a timeout.
+        struct FailOnDrop<'a>(&'a Run, &'a str);
+
+        impl Drop for FailOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.update(|progress| progress.fail(progress.failure_of_drop(self.1)));
+            }
+        }
+
+        let guard = FailOnDrop(self, name);
+        self.wait_for_branches(Wait::Value(end)).await;
+        std::mem::forget(guard);
+
+        self.update(|progress| progress.handle_value_returned(end));
+    }
+
+    async fn wait_for_branches(&self, wait: Wait) {
         let (mut unblocked, mut last_activity) = {
             let progress = self.progress.lock();
-            let position = progress.position_of(step);
-            if !progress.blocks(position) {
+            if !progress.blocks(wait) {
                 return;
             }
 
             let (sender, unblocked) = oneshot::channel();
-            self.waiting_for_branches.lock().entry(position).or_default().push(sender);
+            self.waiting_for_branches.lock().entry(wait).or_default().push(sender);
             (unblocked, progress.activity())
         };
 
