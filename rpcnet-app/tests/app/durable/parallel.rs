@@ -382,3 +382,33 @@ async fn a_loop_over_a_stream_of_steps_can_run_steps_itself() {
     shop.assert_continued(5).await;
     shop.assert_finishes().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_whose_steps_have_all_failed_is_polled_until_each_is_reached() {
+    let mut shop = Shop::start().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(|ctx, tiers, cents| async move {
+        let count = |item: u32| {
+            let (ctx, tiers) = (ctx.clone(), tiers.clone());
+            async move {
+                let stock = |_| async {
+                    sleep(if ctx.is_rerun() { Duration::ZERO } else { 2 * SECOND }).await;
+                    tiers.stock().await
+                };
+                sleep(item * SECOND).await;
+                ctx.run_step(&format!("stock {item}"), stock).await.map(|_| item)
+            }
+        };
+
+        let mut items = stream::iter(0..2).map(count).buffered(2);
+        while let Some(item) = items.next().await {
+            ctx.run_infallible_step(&format!("pack {}", item?), async |_| ()).await?;
+        }
+        Ok(cents)
+    })
+    .await;
+    shop.assert_continued(5).await;
+
+    shop.set_warehouse_down(false);
+    shop.assert_finished_within(MINUTE).await;
+}

@@ -181,7 +181,8 @@ impl Context {
     /// Returns whether this request takes the new path of a changed handler. It is false for the requests that have already begun a step
     /// after this point, and true for all other requests. Each later run gets the same answer, once a step has followed it.
     ///
-    /// It is also true for a request that has begun the step which follows it on the new path, as after a deployment without this call.
+    /// It is also true for a request that has begun the new path, as after a deployment without this call, if each path leads to another
+    /// step without an `.await` before it.
     ///
     /// Call it directly before the step that you insert, rename or remove:
     ///

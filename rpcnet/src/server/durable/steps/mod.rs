@@ -6,6 +6,7 @@
 //! | `open_step` | one running step, and its calls |
 //! | `run` | the state that a handler shares with the writer of its steps |
 //! | `progress`, `failure` | the rules of one run, without I/O |
+//! | `replay`, `patches` | the order of stored values, and the answers of `Context::patched`, without I/O |
 
 mod context;
 mod failure;

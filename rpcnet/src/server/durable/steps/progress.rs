@@ -317,12 +317,17 @@ impl Progress {
         }
 
         self.value_bytes += bytes;
-        let reached = self.unreached.first().copied().unwrap_or(self.rows.len());
+        // An allowed or converted step can precede steps with lower numbers, which then need its value.
+        let is_in_order = self.rows[index].waits_for == Some(index as u32);
+        let waits_for = match self.unreached.first() {
+            Some(first) if !is_in_order => *first,
+            _ => self.rows.len(),
+        };
         let end_number = self.replay.next_end_number();
 
         let row = self.row_mut(index);
         (row.value, row.earlier_calls) = (Some(value), None);
-        (row.waits_for, row.end_number) = (Some(reached as u32), Some(end_number));
+        (row.waits_for, row.end_number) = (Some(waits_for as u32), Some(end_number));
         Ok(())
     }
 
