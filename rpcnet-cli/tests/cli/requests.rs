@@ -137,8 +137,8 @@ fn lists_shows_retries_and_cancels_a_job() {
     shown.expect(0, &[&format!(r#""value":{}}}"#, u128::MAX)]);
     assert_eq!(shown.json()["arguments"]["text"], format!("Welsh{HOSTILE}"));
 
-    // A runner can have the request at this moment.
-    cluster.run(&["requests", "retry", first]).expect(0, &[&format!("request {first} "), " now"]);
+    // While a runner has the request, the command prints another line.
+    cluster.wait_for(&["requests", "retry", first], &["runs again now"]).expect(0, &[]);
     cluster.run(&["requests", "retry", first, "--allow", "debit"]).expect(2, &["needs no permission"]);
     cluster.run(&["requests", "cancel", first]).expect(0, &["nothing was undone", r#"check "deliver""#]);
 

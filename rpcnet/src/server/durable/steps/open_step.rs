@@ -51,7 +51,7 @@ struct KeyedCall {
     method: MethodId,
     /// The id of the method in its records, which a new name does not change.
     recorded_method: u64,
-    /// `None` if the client has generated the id, so that a further call is no retry.
+    /// `None` if the client has generated the id, so that a further call does not count as a retry.
     arguments: Option<Bytes>,
     /// The number of its attempts in this run that may have taken effect.
     possible_runs: usize,

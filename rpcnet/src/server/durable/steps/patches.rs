@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-/// The number of early patches whose answers are tried in all combinations. Each combination that does not fit can take 5 s.
+/// The number of early patches whose answers are tried in all combinations. Each combination that does not fit waits for its missing steps.
 const TRIED_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
@@ -41,9 +41,10 @@ impl Patches {
         answer
     }
 
-    /// Notes the next step of the handler. Returns false if an early patch is true, unless its two paths lead directly to different steps.
+    /// Notes the next step of the handler. Returns whether the answers so far may count.
     ///
-    /// The begun steps are otherwise no evidence for that answer. The old path can have missed one for another reason, such as a failed query.
+    /// Suppose that the old path has missed a begun step only because a query has failed. The new path would then fit too, and an old
+    /// request would take it. So an early patch may be true only if its two paths lead directly to different steps.
     pub(super) fn handle_step(&mut self, step: &str) -> bool {
         for (patch, answer) in self.before_next_step.drain(..) {
             if answer {

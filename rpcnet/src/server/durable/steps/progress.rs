@@ -145,10 +145,11 @@ impl Progress {
     }
 
     /// Returns the number of steps that a run must reach before it repeats this one.
-    pub(super) fn position_of(&self, index: usize) -> usize {
+    pub(super) fn start_position(&self, index: usize) -> usize {
         match self.rows[index].waits_for {
             Some(count) => count as usize,
-            // The order of an earlier release is not certain. But a wrong answer of a patch must not let the step run.
+            // An earlier release has not stored the order of the starts. After an early patch, the numbers count all the same: its
+            // wrong path could otherwise repeat a charge without the discount before it.
             None if self.patches.has_early() => index,
             None => 0,
         }
@@ -215,7 +216,7 @@ impl Progress {
         }
 
         // Suppose that a rollback has removed the step `discount`. The charge would then run at the full price.
-        if let Some(begun) = self.first_unreached_before(self.position_of(index)) {
+        if let Some(begun) = self.first_unreached_before(self.start_position(index)) {
             let problem = format!(
                 "has followed step {begun:?} in an earlier run, but this run has not reached that one; {PATCH_ADVICE}, or check the data \
                  and allow the step (`--allow`)"
@@ -317,6 +318,7 @@ impl Progress {
         }
 
         self.value_bytes += bytes;
+
         // An allowed or converted step can precede steps with lower numbers, which then need its value.
         let is_in_order = self.rows[index].waits_for == Some(index as u32);
         let waits_for = match self.unreached.first() {
@@ -423,6 +425,6 @@ fn used_twice(name: &str) -> Failure {
     Failure::blocked(
         Obstacle::Handler,
         name,
-        "is used twice; give each step its own name, and in a loop that of its item, since a position can change between runs",
+        "is used twice; give each step its own name (in a loop, name it after its item, and not after its position)",
     )
 }

@@ -10,7 +10,7 @@ use crate::idempotency::StepRow;
 /// The start or the end of a step. Events compare by their time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Event {
-    /// The number of steps that had begun after it.
+    /// The number of steps that had begun by then, including a step that starts with it.
     begun: u32,
     /// 0 for a start.
     end_number: u32,

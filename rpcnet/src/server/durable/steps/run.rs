@@ -131,7 +131,7 @@ impl Run {
         reached: &Reached,
     ) -> Result<Started, Status> {
         let position = match reached {
-            Reached::WithoutValue(index) => self.progress.lock().position_of(*index),
+            Reached::WithoutValue(index) => self.progress.lock().start_position(*index),
             _ => NEW,
         };
         self.wait_for_branches(Wait::Start(position)).await;
@@ -156,7 +156,7 @@ impl Run {
 
     /// Delays a stored value until the run has repeated the events before its end.
     pub(super) async fn wait_as_in_first_run(&self, end: Event, name: &str) {
-        /// A handler that drops the step could take it for one without a value, as after a timeout.
+        /// If a timeout drops the step here, the handler could end a paid order as unpaid.
         struct FailOnDrop<'a>(&'a Run, &'a str);
 
         impl Drop for FailOnDrop<'_> {
