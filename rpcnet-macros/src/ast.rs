@@ -221,6 +221,20 @@ impl Method {
         self.options.keyed.is_some() || self.parameter(ParameterRole::RequestId).is_some()
     }
 
+    /// Whether the client has a `start` and a `status` for the method.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.options.durable.is_some() && self.parameter(ParameterRole::RequestId).is_some()
+    }
+
+    /// The name of the second handler of a method with `undo`.
+    pub(crate) fn undo_ident(&self) -> Option<Ident> {
+        let ident = &self.sig.ident;
+        self.options
+            .undo
+            .as_ref()
+            .map(|_| Ident::new(&format!("undo_{}", names::unraw_name(ident)), ident.span()))
+    }
+
     /// The `T` and `E` if the return type is written as `Result<T, E>`.
     pub(crate) fn result_types(&self) -> Option<(&Type, &Type)> {
         let last = last_segment(self.return_type.as_ref()?)?;

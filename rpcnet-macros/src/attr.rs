@@ -34,6 +34,7 @@ pub(crate) struct MethodOptions {
     pub(crate) idempotent: Option<Path>,
     pub(crate) keyed: Option<Path>,
     pub(crate) durable: Option<Path>,
+    pub(crate) undo: Option<Path>,
     pub(crate) blocking: Option<Path>,
     pub(crate) no_cancel: Option<Path>,
     pub(crate) hedge: Option<Path>,
@@ -68,6 +69,7 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "idempotent",
         "keyed",
         "durable",
+        "undo",
         "on_unknown",
         "timeout",
         "rename",
@@ -81,7 +83,7 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "cursor",
         "route",
     ],
-    usage: "`read`, `idempotent`, `keyed`, `durable`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, \
+    usage: "`read`, `idempotent`, `keyed`, `durable`, `undo`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, \
            `rename = \"…\"`, `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`, `resume = \"…\"`, \
            `cursor = \"…\"`, `route = \"…\"`",
 };
@@ -138,6 +140,7 @@ impl MethodOptions {
                 }
                 Some("keyed") => set_once(&mut self.keyed, parse_flag(&meta, errors), &meta, errors),
                 Some("durable") => set_once(&mut self.durable, parse_flag(&meta, errors), &meta, errors),
+                Some("undo") => set_once(&mut self.undo, parse_flag(&meta, errors), &meta, errors),
                 Some("on_unknown") => {
                     set_once(&mut self.on_unknown, parse_on_unknown(&meta, errors), &meta, errors);
                 }

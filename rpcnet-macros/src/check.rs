@@ -37,6 +37,7 @@ pub(crate) fn check(service: &mut Service, errors: &mut Errors) {
         }
     }
     remove_duplicate_methods(service, errors);
+    check_undo_names(service, errors);
     check_wire_names(service, errors);
 }
 
@@ -122,6 +123,22 @@ fn remove_duplicate_methods(service: &mut Service, errors: &mut Errors) {
         seen.push((ident.clone(), conditional));
         !is_duplicate
     });
+}
+
+/// Rejects `undo` if its handler would have the name of another method, and removes it for the same reason.
+fn check_undo_names(service: &mut Service, errors: &mut Errors) {
+    let names = Vec::from_iter(service.methods().map(|method| method.sig.ident.clone()));
+
+    for member in &mut service.members {
+        if let TraitMember::Method(method) = member
+            && let Some(ident) = method.undo_ident().filter(|ident| names.contains(ident))
+        {
+            let message = format_args!(
+                "`undo` declares the handler `{ident}`, which no client can call: remove that method from the trait, or rename it"
+            );
+            errors.report(method.options.undo.take(), message);
+        }
+    }
 }
 
 /// A name of a method on the wire: its name, its `rename` or one of its aliases.

@@ -47,7 +47,7 @@ pub use crate::codec::{nearest_name, plain_json};
 pub use crate::layer::bearer::BearerTokens;
 pub use crate::{
     base::trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
-    call::{HttpCaller, KeyRoute},
+    call::{HttpCaller, HttpKey, KeyRoute},
 };
 
 // The server of a worker:
@@ -104,6 +104,9 @@ pub use crate::{
         keyed::node::DurableHost,
     },
 };
+
+// The `start` and the `status` of a durable method. `rpcnet-http` and `rpcnet-cli` send them without a generated client.
+pub use crate::call::{StatusReply, Verb};
 
 // Telemetry. `rpcnet-cluster` creates a span per call and per attempt, and reports the errors of a server in
 // the status of its node. A stream that ends at its deadline does not count as a failed attempt.

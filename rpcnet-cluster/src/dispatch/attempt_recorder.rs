@@ -109,7 +109,8 @@ impl AttemptRecorder {
             permit,
             key,
             name,
-            layout: request.layout,
+            // The response of a `start` does not have the type of its method.
+            layout: if request.verb().is_none() { request.layout } else { None },
             ticket,
             is_hedged: routing.is_hedged,
             is_parallel: routing.is_parallel,

@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use rpcnet::{CallOptions, Executed, Idempotency, Identity, Reason, Request, Status};
+use rpcnet::{CallOptions, Executed, Idempotency, Identity, Reason, Request, Status, workspace::HttpKey};
 use tokio::time::Instant;
-use uuid::{Uuid, Version};
+use uuid::Uuid;
 
 use super::headers::{self, invalid_request};
-
-/// The namespace of request ids that are derived from idempotency keys. Changing it would make stored records unreachable.
-const KEY_NAMESPACE: Uuid = Uuid::from_u128(0x6b1f_0c52_9a47_4d3e_8e25_c7d1_53b0_a964);
 
 fn key(headers: &HeaderMap) -> Option<&str> {
     headers::text(headers, "idempotency-key")
@@ -78,20 +75,14 @@ pub(super) fn add_request_id(
     Ok(())
 }
 
-/// Converts an idempotency key, with or without the quotes of the IETF draft.
 fn request_id(key: &str, owner: Option<&Identity>) -> Result<Uuid, Status> {
-    let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
-    let id = match key.parse::<Uuid>() {
-        // Derived ids have this version. An anonymous client could compute that of another caller, and get its response.
-        Ok(id) if id.get_version() == Some(Version::Sha1) => Uuid::new_v5(&KEY_NAMESPACE, id.as_bytes()),
-        Ok(id) => id,
-        Err(_) => Uuid::new_v5(&KEY_NAMESPACE, key.as_bytes()),
-    };
-    // Scripts send these values for a variable that was not set. Different requests would then get the same response.
-    if ["", "null", "undefined", "None"].contains(&key) || id.is_nil() || id.is_max() {
+    let key = HttpKey::new(key);
+
+    // Different requests would get the same response.
+    if key.is_placeholder() {
         return Err(invalid_request(
             "the `Idempotency-Key` is empty, a placeholder or not ASCII; send a new UUID with each request",
         ));
     }
-    Ok(owner.map_or(id, |owner| Uuid::new_v5(&id, owner.as_str().as_bytes())))
+    Ok(key.request_id(owner))
 }

@@ -12,6 +12,7 @@ pub(super) fn check(method: &mut Method, errors: &mut Errors) {
     check_keyed_streams(method, errors);
     check_on_unknown(method, errors);
     check_durable(method, errors);
+    check_undo(method, errors);
     check_blocking(method, errors);
     check_hedge(method, errors);
     check_no_backup(method, errors);
@@ -91,6 +92,19 @@ fn check_durable(method: &Method, errors: &mut Errors) {
         let message = "a durable method cannot be `blocking`: its steps are asynchronous; remove `blocking`, and call \
                        `spawn_blocking` in a step";
         errors.report(blocking, message);
+    }
+}
+
+fn check_undo(method: &Method, errors: &mut Errors) {
+    let Some(undo) = &method.options.undo else { return };
+
+    if method.options.durable.is_none() {
+        errors.report(
+            undo,
+            "`undo` requires `durable`, because it reads the stored steps: add `durable`, or remove `undo`",
+        );
+    } else if method.parameter(ParameterRole::Context).is_none() {
+        errors.report(undo, "`undo` requires the parameter `ctx: Context`, with which it reads the steps of the method: add it");
     }
 }
 

@@ -24,6 +24,7 @@ impl Expansion<'_> {
             " Cheap to clone. `{invoker}` is the type that sends the calls: by default a `Channel` to one server."
         );
         let (blank_line, phantom) = (self.blank_doc_line(), self.phantom_field().map(|(field, _)| field));
+        let stub = self.stub_type();
         quote! {
             #[doc = #summary]
             ///
@@ -32,7 +33,7 @@ impl Expansion<'_> {
             #(#attrs)*
             #lints
             #vis struct #client #generics #where_clause {
-                stub: #private::Stub<#invoker>,
+                stub: #stub,
                 #phantom
             }
         }
@@ -51,6 +52,9 @@ impl Expansion<'_> {
             true => Some(self.client_method(method)),
             false => self.rejected_client_method(method),
         });
+        let own_stub = self.own_stub();
+        let new_stub = self.stub_field(quote!(#private::Stub::new(channel)));
+        let changed_stub = self.stub_field(quote!(#private::Stub::with(#own_stub, options)));
         let (descriptor, layouts) = (self.service_reference(), self.layouts_function());
         quote! {
             #connect
@@ -63,14 +67,14 @@ impl Expansion<'_> {
                 /// cluster, or any other `CallInvoker`.
                 #[must_use]
                 #vis fn new(channel: #invoker) -> Self {
-                    Self { stub: #private::Stub::new(channel), #phantom }
+                    Self { stub: #new_stub, #phantom }
                 }
 
                 /// Returns a copy of this client with other call options, such as a timeout. Options that are not set in
                 /// `options` keep their value.
                 #[must_use]
                 #vis fn with(&self, options: #private::CallOptions) -> Self {
-                    Self { stub: #private::Stub::with(&self.stub, options), #phantom }
+                    Self { stub: #changed_stub, #phantom }
                 }
 
                 #(#methods)*
@@ -139,11 +143,12 @@ impl Expansion<'_> {
         let (clone_generics, args, where_clause) = generics.split_for_impl();
         let debug_generics = self.generics_with_last(parse_quote!(#invoker: #private::Debug));
         let (debug_generics, _, _) = debug_generics.split_for_impl();
-        let name = client.to_string();
+        let (name, own_stub) = (client.to_string(), self.own_stub());
+        let cloned_stub = self.stub_field(quote!(#private::Clone::clone(#own_stub)));
         quote! {
             impl #clone_generics #private::Clone for #client #args #where_clause {
                 fn clone(&self) -> Self {
-                    Self { stub: #private::Clone::clone(&self.stub), #phantom }
+                    Self { stub: #cloned_stub, #phantom }
                 }
             }
 
@@ -164,10 +169,10 @@ impl Expansion<'_> {
         let call = hygienic_ident("call");
         let (routing, stub) = self.stub_for(method);
         let start = match method.resume_argument() {
-            None => quote!(#private::Stub::call(&#stub, #typed_method, #request_id, #arguments)),
+            None => quote!(#private::Stub::call(#stub, #typed_method, #request_id, #arguments)),
             Some(argument) => {
                 let position = self.position(method, argument);
-                quote!(#private::Stub::call_resumable(&#stub, #typed_method, #arguments, #position))
+                quote!(#private::Stub::call_resumable(#stub, #typed_method, #arguments, #position))
             }
         };
         quote! {
@@ -181,14 +186,14 @@ impl Expansion<'_> {
         }
     }
 
-    /// The stub of a call, and the statement that creates it for a method with `route`.
+    /// The reference to the stub of a call, and the statement that creates it for a method with `route`.
     fn stub_for(&self, method: &Method) -> (TokenStream, TokenStream) {
         let key = method.options.route.as_ref().and_then(|name| method.argument(&name.value())?.binding());
-        let Some(key) = key else { return (TokenStream::new(), quote!(self.stub)) };
+        let Some(key) = key else { return (TokenStream::new(), self.own_stub()) };
 
         let (private, stub) = (&self.private, hygienic_ident("stub"));
-        let descriptor = self.method_reference(method);
-        (quote!(let #stub = #private::Stub::routed(&self.stub, #descriptor, &#key)?;), quote!(#stub))
+        let (descriptor, own_stub) = (self.method_reference(method), self.own_stub());
+        (quote!(let #stub = #private::Stub::routed(#own_stub, #descriptor, &#key)?;), quote!(&#stub))
     }
 
     /// The `Position` of a resumable stream. The compiler reports a wrong type at the type of `argument`.
@@ -255,7 +260,7 @@ impl Expansion<'_> {
 }
 
 /// The parameters of the client's method: those of the trait's method without the context.
-fn client_parameters(method: &Method) -> impl Iterator<Item = (syn::Ident, &syn::Type)> {
+pub(super) fn client_parameters(method: &Method) -> impl Iterator<Item = (syn::Ident, &syn::Type)> {
     let parameters = method.parameters.iter().filter(|parameter| parameter.role != ParameterRole::Context);
     parameters.filter_map(|parameter| Some((parameter.binding()?, &parameter.ty)))
 }

@@ -95,7 +95,7 @@ impl Expansion<'_> {
     }
 
     fn method_route(&self, method: &Method) -> TokenStream {
-        let (private, service_param, cfgs) = (&self.private, &self.service_param, method.cfg_attrs());
+        let (private, service_param) = (&self.private, &self.service_param);
         let (ident, (_, args, _)) = (&self.service.item.ident, self.generics.split_for_impl());
         let (name, typed_method) = (&method.sig.ident, self.typed_method_call(method));
         let typed_method = quote!(#private::HttpStatusProbe(#typed_method).with_http_status());
@@ -113,7 +113,8 @@ impl Expansion<'_> {
             ParameterRole::RequestId => request_id.to_token_stream(),
             ParameterRole::Context => context.to_token_stream(),
         });
-        let call = quote!(<#service_param as #ident #args>::#name(&*#service, #(#passed),*));
+        let passed = quote!((&*#service, #(#passed),*));
+        let call = quote!(<#service_param as #ident #args>::#name #passed);
         let (add_route, body) = if method.options.blocking.is_some() {
             let result = self.convert_to_result(method, call);
             (quote!(blocking), quote!({ #read_request_id #result }))
@@ -121,15 +122,27 @@ impl Expansion<'_> {
             let result = self.convert_to_result(method, quote!(#call.await));
             (quote!(method), quote!(async move { #read_request_id #result }))
         };
-        quote! {
-            #(#cfgs)*
-            let #routes = #private::Routes::#add_route(
-                #routes,
-                #typed_method,
-                &#service,
-                |#service, #context, #arguments| #body,
-            );
-        }
+        let add = |function, body| {
+            let cfgs = method.cfg_attrs();
+            quote! {
+                #(#cfgs)*
+                let #routes = #private::Routes::#function(
+                    #routes,
+                    #typed_method,
+                    &#service,
+                    |#service, #context, #arguments| #body,
+                );
+            }
+        };
+
+        let undo = method.undo_ident().map(|undo| {
+            add(
+                quote!(undo),
+                quote!(async move { #read_request_id <#service_param as #ident #args>::#undo #passed.await }),
+            )
+        });
+        let route = add(add_route, body);
+        quote!(#route #undo)
     }
 
     /// Implements `Clone` and `Debug` by hand, because the derives would require that the service implements them too.

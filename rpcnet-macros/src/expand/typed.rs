@@ -89,7 +89,7 @@ impl Expansion<'_> {
     }
 
     /// The `T` and `E` of a method's result: as written, or as associated types if the result is written as an alias.
-    fn response_types(&self, method: &Method) -> (TokenStream, TokenStream) {
+    pub(super) fn response_types(&self, method: &Method) -> (TokenStream, TokenStream) {
         if let Some((ok, err)) = method.result_types() {
             return (ok.to_token_stream(), err.to_token_stream());
         }
@@ -103,7 +103,7 @@ impl Expansion<'_> {
 
     /// Moves `code` to the position of the method's return type if that is not written as `Result<T, E>`. The compiler then
     /// reports there if it is not an alias of `Result`.
-    fn with_alias_span(&self, method: &Method, code: TokenStream) -> TokenStream {
+    pub(super) fn with_alias_span(&self, method: &Method, code: TokenStream) -> TokenStream {
         match method.result_types() {
             Some(_) => code,
             None => with_span_of(&method.return_type.to_token_stream(), code),

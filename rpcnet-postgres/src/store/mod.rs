@@ -231,7 +231,7 @@ impl PostgresStore {
         result: Result<T, E>,
     ) -> Result<Result<T, E>, CommitError> {
         let claimed = ClaimedRecord::from_context(context, self)?;
-        let response = StoredResponse::from_result(result.as_ref())?;
+        let response = claimed.response_for(StoredResponse::from_result(result.as_ref())?);
 
         commit::commit(&self.records, &claimed, transaction, response).await?;
         Ok(result)

@@ -13,6 +13,11 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     /// Returns whether the request may have run before.
     fn is_rerun(&self) -> bool;
 
+    /// Returns whether the undo of a durable method runs, instead of its handler.
+    fn is_undo(&self) -> bool {
+        false
+    }
+
     /// Returns whether a repeated call waits for the result.
     fn has_attached_calls(&self) -> bool {
         false

@@ -131,7 +131,8 @@ impl AwaitedResult {
     ) -> Option<Box<Self>> {
         let handler = Context::current_if_keyed()?;
         let identity = CallIdentity::of(request, hash(destination()));
-        let is_write = request.idempotency != Idempotency::Read;
+        let is_write =
+            request.idempotency != Idempotency::Read && request.verb() != Some(super::Verb::Status);
 
         update(&handler, |results| results.running_writes += usize::from(is_write));
         Some(Box::new(Self { handler, identity, is_write, end: CallEnd::Dropped }))

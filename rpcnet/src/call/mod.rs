@@ -22,6 +22,7 @@ mod execution_tracker;
 mod final_errors;
 pub(crate) mod generated_ids;
 mod http_caller;
+mod http_key;
 pub(crate) mod json_form;
 mod keyed_execution;
 pub(crate) mod missing_results;
@@ -36,6 +37,7 @@ mod retry_history;
 mod sent_requests;
 pub(crate) mod step_call;
 pub(crate) mod step_index;
+mod verb;
 
 #[cfg(feature = "tower")]
 pub use self::execution_tracker::{BoxError, ResponseFuture};
@@ -47,11 +49,13 @@ pub use self::{
     deadline::DeadlineOrigin,
     generated_ids::{SeededRequestIds, take_unsent_id},
     http_caller::{HttpCaller, KeyRoute},
+    http_key::{HttpKey, id_of_key},
     options::CallOptions,
     request::{MethodName, Request},
     request_ids::{ClusterRequestIds, PriorAttempt, RequestIdTracker, TrackedCall, Twin},
     response::Response,
     sent_requests::{SentCall, SentRequests},
+    verb::{StatusReply, Verb},
 };
 pub(crate) use self::{
     context::Cancellation,
@@ -61,4 +65,5 @@ pub(crate) use self::{
     peer::PeerInfo,
     request_ids::{ChannelHistory, SentAttempt},
     retry_history::RetryHistory,
+    verb::StatusQuery,
 };

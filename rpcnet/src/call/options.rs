@@ -7,11 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Context, DeadlineOrigin, peer::origin_of, step_call::StepCall};
+use super::{Context, DeadlineOrigin, Verb, peer::origin_of, step_call::StepCall};
 use crate::{
     base::{
-        Attachment, Executed, Metadata, OnBehalfOf, Priority, QueueTerms, Reason, ResumeMark, Status,
-        TraceContext,
+        Attachment, Executed, Metadata, MethodId, OnBehalfOf, Priority, QueueTerms, Reason, ResumeMark,
+        Status, TraceContext,
         trace_state::{TRACE_STATE, TraceParent},
     },
     codec::{Codecs, plain::route_key},
@@ -72,6 +72,8 @@ struct InternalOptions {
     route_key: Option<u64>,
     /// The link to the step that makes the call.
     step: Option<Arc<StepCall>>,
+    /// The verb of the call, and the id of its durable method.
+    verb: Option<(Verb, MethodId)>,
     /// The large `Bytes` of the arguments.
     attachments: Option<Arc<[Attachment]>>,
 }
@@ -109,6 +111,7 @@ impl InternalOptions {
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
             route_key: self.route_key.or(base.route_key),
             step: self.step.as_ref().or(base.step.as_ref()).cloned(),
+            verb: self.verb.or(base.verb),
             attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
         }
     }
@@ -219,6 +222,15 @@ impl CallOptions {
 
     pub(crate) fn set_step(&mut self, call: Arc<StepCall>) {
         self.extra_mut().internal.step = Some(call);
+    }
+
+    #[inline]
+    pub(super) fn verb(&self) -> Option<(Verb, MethodId)> {
+        self.extra.as_ref()?.internal.verb
+    }
+
+    pub(super) fn set_verb(&mut self, verb: Verb, method: MethodId) {
+        self.extra_mut().internal.verb = Some((verb, method));
     }
 
     /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call

@@ -11,7 +11,9 @@ use bytes::Bytes;
 use tracing::debug;
 use uuid::Uuid;
 
-use super::{AttemptTerms, CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
+use super::{
+    AttemptTerms, CallOptions, DeadlineOrigin, PriorAttempt, StatusQuery, Verb, deadline::select_deadline,
+};
 use crate::{
     base::{
         Code, Executed, Metadata, MethodId, OnBehalfOf, Payload, Priority, QueueTerms, Reason, ResumeMark,
@@ -109,16 +111,59 @@ impl Request {
         }
     }
 
+    /// Converts the call of a durable method to its `start`. For `rpcnet-http` and `rpcnet-cli`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_start(self) -> Self {
+        self.with_verb(Verb::Start)
+    }
+
+    /// Converts the call of a durable method to its `status`, which waits for up to `wait`. For `rpcnet-http` and `rpcnet-cli`.
+    ///
+    /// It stays a keyed call, so that a cluster without a shared store finds the worker that has the request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_status(mut self, wait: Duration) -> Self {
+        if !wait.is_zero() {
+            self.options = self.options.or_timeout(Some(wait.saturating_add(CallOptions::TIMEOUT_DEFAULT)));
+        }
+        Self { payload: StatusQuery::encode(wait), fingerprint: 0, layout: None, ..self }
+            .with_verb(Verb::Status)
+    }
+
+    fn with_verb(mut self, verb: Verb) -> Self {
+        let name = verb.path(&self.name);
+        self.options.set_verb(verb, self.method);
+        Self { method: MethodId::from_name(&name), name: MethodName::Owned(name.into()), ..self }
+    }
+
+    /// Returns whether this is the `start` or the `status` of a durable method. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn verb(&self) -> Option<Verb> {
+        Some(self.options.verb()?.0)
+    }
+
+    /// Returns the method to which the request id belongs. A call and its `start` are the same request.
+    #[inline]
+    pub(crate) fn method_of_request(&self) -> MethodId {
+        self.options.verb().map_or(self.method, |(_, method)| method)
+    }
+
     /// Returns the id of a keyed call for a [`RequestIdTracker`](crate::RequestIdTracker). It includes the method and the named
     /// caller, because the same request id with another one is another request.
     pub fn tracking_id(&self) -> Option<Uuid> {
         let id = self.request_id?.as_u128();
+        if self.verb() == Some(Verb::Status) {
+            // A later call with this id is no retry.
+            return None;
+        }
 
         let metadata = self.options.get_metadata().filter(|_| self.options.names_http_caller());
         let caller = metadata.and_then(|metadata| metadata.get(super::HttpCaller::METADATA_NAME));
         let caller = caller.or(self.options.get_on_behalf_of().map(OnBehalfOf::name));
         let caller = caller.map_or(0, |caller| MethodId::from_name(caller).to_bits());
-        Some(Uuid::from_u128(id ^ u128::from(self.method.to_bits()) << 64 ^ u128::from(caller)))
+        Some(Uuid::from_u128(id ^ u128::from(self.method_of_request().to_bits()) << 64 ^ u128::from(caller)))
     }
 
     /// Returns whether the method stops when its call is cancelled. Not part of the API.

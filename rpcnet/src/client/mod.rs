@@ -17,6 +17,7 @@ mod capacity;
 pub(crate) mod channel;
 pub(crate) mod connect;
 mod connection;
+pub(crate) mod durable;
 mod in_flight;
 pub(crate) mod invoker;
 pub(crate) mod nested;

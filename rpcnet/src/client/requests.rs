@@ -57,6 +57,7 @@ pub(crate) enum Action {
     Skip { step: String },
     AcceptDroppedField,
     Cancel,
+    CancelWithoutUndo,
 }
 
 impl Action {
@@ -68,6 +69,7 @@ impl Action {
             Self::Skip { .. } => "skip",
             Self::AcceptDroppedField => "accept_dropped_field",
             Self::Cancel => "cancel",
+            Self::CancelWithoutUndo => "cancel_without_undo",
         }
     }
 }
@@ -87,7 +89,8 @@ impl Action {
 /// }
 /// ```
 ///
-/// The methods that take an `id` accept a request id or a [`key`](RequestInfo::key).
+/// The methods that take an `id` accept a request id, a [`key`](RequestInfo::key), or the
+/// [id of an `Idempotency-Key`](crate::requests::id_of_key).
 ///
 /// # Rights
 ///
@@ -129,7 +132,7 @@ impl<C: CallInvoker> RequestsClient<C> {
         self.call(READ_METHOD, true, &read).await
     }
 
-    /// Returns a request with its arguments and steps, or `None` if it is neither open nor cancelled.
+    /// Returns a request with its arguments and steps, also after its end. Returns `None` if it has never arrived, or is no longer kept.
     ///
     /// # Errors
     ///
@@ -144,8 +147,8 @@ impl<C: CallInvoker> RequestsClient<C> {
     ///
     /// # Errors
     ///
-    /// Returns an error with [`Code::NotFound`](crate::Code::NotFound) if the request is neither open nor cancelled, and one with
-    /// `FailedPrecondition` if it is cancelled.
+    /// Returns an error with [`Code::NotFound`](crate::Code::NotFound) if the request is unknown or finished, and one with
+    /// `FailedPrecondition` if it has ended as cancelled.
     pub async fn retry(&self, id: Uuid) -> Result<RequestInfo, CallError> {
         self.change(id, Action::Retry).await
     }
@@ -173,7 +176,7 @@ impl<C: CallInvoker> RequestsClient<C> {
     }
 
     /// Like [`retry`](Self::retry), and lets the handler leave out a step that an earlier run has begun, and that has no value.
-    /// **Check first that it has not taken effect.**
+    /// **Check first that it has not taken effect.** After a [cancel](Self::cancel), it lets the undo start without that step.
     ///
     /// # Errors
     ///
@@ -192,10 +195,11 @@ impl<C: CallInvoker> RequestsClient<C> {
         self.change(id, Action::AcceptDroppedField).await
     }
 
-    /// Ends an open request. It starts no further step and cannot commit, and its callers get [`Reason::RequestCancelled`].
+    /// Cancels an open request. It starts no further step and cannot commit, and its callers get [`Reason::RequestCancelled`].
     ///
-    /// **Nothing is undone, and a step that has started can still take effect.** Returns the request with its final list of steps, also
-    /// if it was cancelled before.
+    /// If its method has `#[rpc(durable, undo)]`, the workers finish each step in doubt, and then run the undo. This call does not wait
+    /// for that: see [`RequestInfo::undo`]. **Otherwise nothing is undone, and a step that has started can still take effect.** Returns the
+    /// request with its steps, also if it was cancelled before.
     ///
     /// # Errors
     ///
@@ -204,9 +208,18 @@ impl<C: CallInvoker> RequestsClient<C> {
         self.change(id, Action::Cancel).await
     }
 
+    /// Like [`cancel`](Self::cancel), but ends the request at once, also if its undo has begun.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`cancel`](Self::cancel).
+    pub async fn cancel_without_undo(&self, id: Uuid) -> Result<RequestInfo, CallError> {
+        self.change(id, Action::CancelWithoutUndo).await
+    }
+
     async fn change(&self, id: Uuid, action: Action) -> Result<RequestInfo, CallError> {
         // Between two attempts of a permission, a run can have met another obstacle.
-        let is_idempotent = matches!(action, Action::Retry | Action::Cancel);
+        let is_idempotent = matches!(action, Action::Retry | Action::Cancel | Action::CancelWithoutUndo);
         self.call(CHANGE_METHOD, is_idempotent, &Change { scope: self.scope.clone(), id, action }).await
     }
 

@@ -87,6 +87,7 @@ impl Builder {
                 .map(|timeout| timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)),
             resume: method.resume.map(str::to_owned),
             cursor: method.cursor.map(str::to_owned),
+            durable: method.durable,
             route: method.route.map(str::to_owned),
             arguments: self.in_place(Place::Arguments(name()), |builder| builder.describe_arguments(layout)),
             request_item: method

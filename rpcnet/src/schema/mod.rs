@@ -204,6 +204,9 @@ pub struct MethodSchema {
     pub kind: CallKind,
     /// Whether a call can be retried.
     pub idempotency: Idempotency,
+    /// Whether the method has `#[rpc(durable)]`, and so a `start` and a `status`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub durable: bool,
     /// The method's `#[rpc(timeout)]` in milliseconds, rounded up.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeout_ms: Option<u64>,

@@ -266,7 +266,7 @@ impl ServerHandle {
     pub fn recent_errors(&self) -> BTreeMap<String, Vec<ErrorSample>> {
         let Some(server) = self.dispatcher() else { return BTreeMap::new() };
 
-        let errors = server.router.routes().map(|route| (route.name.to_string(), route.errors.recent()));
+        let errors = server.router.errors().map(|errors| (errors.method.to_string(), errors.recent()));
         errors.filter(|(_, errors)| !errors.is_empty()).collect()
     }
 

@@ -37,7 +37,7 @@ const REPORTED_TIME: Duration = Duration::from_secs(10);
 /// The errors of one method of a server.
 #[derive(Debug)]
 pub(crate) struct MethodErrors {
-    pub(super) method: MethodName,
+    pub(crate) method: MethodName,
     /// The name of the server in its cluster. Only a worker passes the source of an error to its client.
     pub(crate) worker: OnceLock<String>,
     kinds: Mutex<ErrorKinds<Kind>>,

@@ -149,6 +149,7 @@ fn parse_claimed(rows: &[PgRow], sent_at: Instant) -> Result<Vec<ClaimedRequest>
                 history: rows::parse_history(row)?,
                 stop: rows::parse_stop(row)?,
                 has_crashed: row.try_get("has_crashed")?,
+                is_cancelled: row.try_get::<Option<&str>, _>("cancelled_by")?.is_some(),
                 facts,
                 steps: row.try_get::<bool, _>("has_steps")?.then(Vec::new),
             });

@@ -15,7 +15,7 @@ mod reads;
 mod rows;
 mod writes;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use parking_lot::Mutex;
 use rpcnet::{
@@ -132,12 +132,17 @@ impl DurableStore for Records {
         claim: &'a Claim,
         request: &'a DurableRequest,
         adopts: Option<u64>,
+        flushes: bool,
     ) -> StoreFuture<'a, Opened> {
-        Box::pin(writes::open(self, claim, request, adopts))
+        Box::pin(writes::open(self, claim, request, adopts, flushes))
     }
 
     fn find(&self, record: RecordId, with_arguments: bool) -> StoreFuture<'_, Option<FoundRequest>> {
         Box::pin(async move { Ok(reads::find(self, record, with_arguments).await?) })
+    }
+
+    fn find_all<'a>(&'a self, records: &'a [RecordId]) -> StoreFuture<'a, BTreeMap<RecordId, FoundRequest>> {
+        Box::pin(async move { Ok(reads::find_all(self, records).await?) })
     }
 
     fn take_due<'a>(
@@ -192,7 +197,12 @@ impl DurableStore for Records {
         Box::pin(async move { Ok(operations::make_due(self, record).await?) })
     }
 
-    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
-        Box::pin(async move { Ok(operations::cancel(self, record, operator).await?) })
+    fn cancel<'a>(
+        &'a self,
+        record: RecordId,
+        operator: &'a str,
+        undo: Option<bool>,
+    ) -> StoreFuture<'a, bool> {
+        Box::pin(async move { Ok(operations::cancel(self, record, operator, undo).await?) })
     }
 }

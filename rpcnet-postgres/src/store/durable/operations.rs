@@ -12,7 +12,7 @@ use sqlx::{Row, postgres::PgRow};
 use super::rows::{self, REQUEST_COLUMNS, rows_with};
 use crate::{
     error::DatabaseError,
-    sql::{interval, micros_of, readable_text, text, timestamp, uuid},
+    sql::{interval, micros_of, or_null, readable_text, text, timestamp, uuid},
     store::records::Records,
 };
 
@@ -50,17 +50,23 @@ pub(super) async fn summarize(records: &Records, cluster: &str) -> Result<Vec<Op
 pub(super) async fn list(records: &Records, query: &RequestQuery) -> Result<Vec<RequestRow>, DatabaseError> {
     let schema = &records.database.schema;
     let state = format!(
-        "CASE WHEN q.cancelled_by IS NOT NULL THEN 'cancelled' WHEN r.state = 'responded' OR q.kept_until IS NOT NULL THEN NULL \
+        "CASE WHEN r.state = 'responded' OR q.kept_until IS NOT NULL THEN CASE WHEN q.cancelled_by IS NULL THEN 'finished' ELSE 'cancelled' END \
          WHEN q.run_at IS NULL THEN 'held' WHEN q.is_refused THEN 'refused' \
          WHEN r.state = 'running' AND {schema}.end_of(r.whole) > now() THEN 'running' ELSE 'waiting' END"
     );
 
     // Without statistics, PostgreSQL would sort all requests for each page.
-    let (arguments, may_sort) = if query.id.is_some() { ("q.arguments", "on") } else { ("''", "off") };
+    let response = format!(
+        "CASE WHEN q.cancelled_by IS NULL THEN substr(r.response, 1, {}) END",
+        RequestRow::RESPONSE_BYTES_MAX + 2
+    );
+    let (arguments, response, may_sort) =
+        if query.id.is_some() { ("q.arguments", &*response, "on") } else { ("''", "NULL::bytea", "off") };
     let statement = format!(
         "SET LOCAL enable_sort = {may_sort}; \
-         SELECT {REQUEST_COLUMNS}, {arguments} AS arguments, {state} AS request_state, q.cancelled_by, {} AS opened_at_micros \
+         SELECT {REQUEST_COLUMNS}, {}, {arguments} AS arguments, {response} AS response, {state} AS request_state, {} AS opened_at_micros \
          FROM {} WHERE {} ORDER BY q.opened_at, q.id LIMIT {}",
+        rows::last_step_sql(schema),
         micros_of("q.opened_at"),
         with_record(schema),
         conditions(query, &state).join(" AND "),
@@ -73,7 +79,7 @@ pub(super) async fn make_due(records: &Records, record: RecordId) -> Result<bool
     let schema = &records.database.schema;
     let statement = format!(
         "UPDATE {schema}.requests q SET run_at = clock_timestamp() - {schema}.head_start(), crashes = 0, is_refused = false, \
-         obstacle = NULL WHERE id = {} AND cancelled_by IS NULL \
+         obstacle = NULL WHERE id = {} \
          AND NOT EXISTS (SELECT FROM {schema}.records r WHERE r.id = q.id AND r.state = 'responded') \
          RETURNING true AS is_changed",
         uuid(record.to_bits())
@@ -85,10 +91,12 @@ pub(super) async fn cancel(
     records: &Records,
     record: RecordId,
     operator: &str,
+    undo: Option<bool>,
 ) -> Result<bool, DatabaseError> {
     let (id, operator) = (uuid(record.to_bits()), readable_text(Some(operator)));
+    let undo = or_null(undo.map(|undo| undo.to_string()));
     let statement =
-        format!("SELECT {}.cancel_request({id}, {operator}) AS is_changed", records.database.schema);
+        format!("SELECT {}.cancel_request({id}, {operator}, {undo}) AS is_changed", records.database.schema);
     is_changed(records, &statement).await
 }
 
@@ -117,8 +125,8 @@ fn conditions(query: &RequestQuery, state: &str) -> Vec<String> {
 
     conditions.push(match (query.state, query.id) {
         (Some(wanted), _) => format!("{state} = '{}'", wanted.as_str()),
-        (None, Some(_)) => format!("{state} IS NOT NULL"),
-        (None, None) => format!("{state} <> 'cancelled'"),
+        (None, Some(_)) => "true".to_owned(),
+        (None, None) => format!("{state} NOT IN ('cancelled', 'finished')"),
     });
     if let Some(methods) = &query.methods {
         let has_prefix =
@@ -129,7 +137,7 @@ fn conditions(query: &RequestQuery, state: &str) -> Vec<String> {
         conditions.push(format!("NOT starts_with(q.method, {} || '/')", name(service)));
     }
     if let Some(id) = query.id {
-        conditions.push(format!("{} IN (q.id, q.request_id)", uuid(id.as_u128())));
+        conditions.push(format!("{} IN (q.id, q.request_id, q.http_key)", uuid(id.as_u128())));
     } else {
         // The condition of an index in the order of the list. A search for an id must not use that one.
         conditions.push("(q.kept_until IS NULL OR q.cancelled_by IS NOT NULL)".to_owned());
@@ -186,10 +194,12 @@ fn parse_summary(row: &PgRow) -> Result<OpenSummary, DatabaseError> {
 }
 
 fn parse_row(row: &PgRow) -> Result<RequestRow, DatabaseError> {
-    use RequestState::{Cancelled, Held, Refused, Running, Waiting};
+    use RequestState::{Cancelled, Finished, Held, Refused, Running, Waiting};
 
     let name: &str = row.try_get("request_state")?;
-    let state = [Running, Waiting, Refused, Held, Cancelled].into_iter().find(|state| state.as_str() == name);
+    let state = [Running, Waiting, Refused, Held, Cancelled, Finished]
+        .into_iter()
+        .find(|state| state.as_str() == name);
 
     Ok(RequestRow {
         position: ListPosition {
@@ -202,5 +212,7 @@ fn parse_row(row: &PgRow) -> Result<RequestRow, DatabaseError> {
         state: state.ok_or(DatabaseError::Protocol)?,
         stop: rows::parse_stop(row)?,
         cancelled_by: row.try_get("cancelled_by")?,
+        last_step: rows::parse_utf8(row, "last_step")?,
+        response: rows::parse_response(row)?,
     })
 }

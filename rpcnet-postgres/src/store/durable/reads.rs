@@ -1,6 +1,6 @@
-//! Reads the state and the steps of one request.
+//! Reads the states of requests, and their steps.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use rpcnet::{
     store::{RecordId, StoredResponse},
@@ -22,27 +22,66 @@ use crate::{
 /// A request can have tens of thousands of steps. Its claim is renewed meanwhile.
 const STEPS_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
+/// The size of the largest response that a query for many requests returns.
+const SHARED_RESPONSE_BYTES_MAX: usize = 8 << 10;
+
 pub(super) async fn find(
     records: &Records,
     record: RecordId,
     with_arguments: bool,
 ) -> Result<Option<FoundRequest>, DatabaseError> {
-    let (schema, id) = (&records.database.schema, uuid(record.to_bits()));
     let arguments = match with_arguments {
-        true => format!("coalesce(q.arguments, {})", earlier::ended_arguments_sql(schema)),
+        true => format!("coalesce(q.arguments, {})", earlier::ended_arguments_sql(&records.database.schema)),
         false => "NULL::text".to_owned(),
     };
+    Ok(select(records, &[record], &arguments, "r.response").await?.remove(&record))
+}
 
+pub(super) async fn find_all(
+    records: &Records,
+    ids: &[RecordId],
+) -> Result<BTreeMap<RecordId, FoundRequest>, DatabaseError> {
+    let response =
+        format!("CASE WHEN octet_length(r.response) <= {SHARED_RESPONSE_BYTES_MAX} THEN r.response END");
+    select(records, ids, "NULL::text", &response).await
+}
+
+async fn select(
+    records: &Records,
+    ids: &[RecordId],
+    arguments: &str,
+    response: &str,
+) -> Result<BTreeMap<RecordId, FoundRequest>, DatabaseError> {
+    let schema = &records.database.schema;
+    let ids = Vec::from_iter(ids.iter().map(|id| format!("{:032x}", id.to_bits()))).join(",");
+
+    // With joins, the planner could read both tables whole.
     let query = format!(
-        "SELECT {REQUEST_COLUMNS}, {arguments} AS arguments, r.fence, r.response, \
+        "SET LOCAL jit = off; SET LOCAL enable_seqscan = off; \
+         SELECT uuid_send(wanted) AS wanted, {REQUEST_COLUMNS}, {}, {arguments} AS arguments, r.fence, {response} AS response, \
              uuid_send(r.fingerprint) AS fingerprint, uuid_send(r.value_fingerprint) AS value_fingerprint, \
-             coalesce(r.state = 'running' AND {schema}.end_of(r) > clock_timestamp(), false) AS is_running, \
-             CASE WHEN r.state = 'responded' OR q.kept_until IS NOT NULL THEN 'responded' WHEN q.id IS NOT NULL THEN 'open' \
-                 ELSE 'unfinished' END AS found_state \
-         FROM (SELECT) AS one LEFT JOIN {schema}.records r ON r.id = {id} LEFT JOIN {schema}.requests q ON q.id = {id} \
-         WHERE r.id IS NOT NULL OR q.id IS NOT NULL"
+             coalesce(r.state = 'running' AND {schema}.end_of(r.whole) > clock_timestamp(), false) AS is_running, \
+             CASE WHEN q.cancelled_by IS NOT NULL THEN 'cancelled' WHEN r.state = 'responded' OR q.kept_until IS NOT NULL THEN 'responded' \
+                 WHEN q.id IS NOT NULL THEN 'open' ELSE 'unfinished' END AS found_state \
+         FROM unnest('{{{ids}}}'::uuid[]) wanted \
+         LEFT JOIN LATERAL (SELECT r AS whole, r.* FROM {schema}.records r WHERE r.id = wanted OFFSET 0) r ON true \
+         LEFT JOIN LATERAL (SELECT * FROM {schema}.requests q WHERE q.id = wanted OFFSET 0) q ON true \
+         WHERE r.id IS NOT NULL OR q.id IS NOT NULL",
+        rows::last_step_sql(schema),
     );
-    rows_with(&run(records, &query, Duration::ZERO).await?, "found_state").next().map(parse_found).transpose()
+
+    let mut found = BTreeMap::new();
+    for row in rows_with(&run(records, &query, Duration::ZERO).await?, "found_state") {
+        found.insert(RecordId::from_bits(u128::from_be_bytes(row.try_get("wanted")?)), parse_found(row)?);
+    }
+
+    // A call stores its request without a flush. A lock is the least write whose commit waits for all earlier ones.
+    let may_be_unflushed =
+        |found: &FoundRequest| matches!(found.state, FoundState::Open { failures: 0, last_step: None, .. });
+    if found.values().any(may_be_unflushed) {
+        run(records, &format!("SELECT FROM {schema}.record_store FOR KEY SHARE"), Duration::ZERO).await?;
+    }
+    Ok(found)
 }
 
 fn parse_found(row: &PgRow) -> Result<FoundRequest, DatabaseError> {
@@ -51,12 +90,10 @@ fn parse_found(row: &PgRow) -> Result<FoundRequest, DatabaseError> {
             run_in: rows::parse_run_in(row)?,
             failures: rows::parse_history(row)?.failures,
             stop: rows::parse_stop(row)?,
+            last_step: rows::parse_utf8(row, "last_step")?,
         },
-        "responded" => {
-            let bytes: Option<Vec<u8>> = row.try_get("response")?;
-            let parse = |bytes: Vec<u8>| StoredResponse::from_bytes(&bytes).ok_or(DatabaseError::Protocol);
-            FoundState::Responded(bytes.map(parse).transpose()?)
-        }
+        "cancelled" => FoundState::Responded(Some(StoredResponse::cancellation())),
+        "responded" => FoundState::Responded(rows::parse_response(row)?),
         _ => FoundState::Unfinished(row.try_get::<i64, _>("fence")?.cast_unsigned()),
     };
 

@@ -6,7 +6,7 @@ use rpcnet::{
     Identity,
     prelude::Uuid,
     requests::Obstacle,
-    store::RecordId,
+    store::{RecordId, StoredResponse},
     workspace::{
         CallState, DurableRequest, Lane, RunHistory, StepCallMark, StepRow, StepValue, Stop, saturating_sub,
     },
@@ -19,15 +19,22 @@ use crate::error::DatabaseError;
 /// The columns of the request `q` that this module reads, besides its arguments.
 pub(super) const REQUEST_COLUMNS: &str = "\
     uuid_send(q.id) AS record, q.cluster, q.method, q.method_id, uuid_send(q.request_id) AS request_id, q.owner, q.identity, q.trace, \
-    q.failures, q.crashes, q.lane, q.step, q.error, q.is_refused, q.obstacle, \
+    q.failures, q.crashes, q.lane, q.step, q.error, q.is_refused, q.obstacle, uuid_send(q.http_key) AS http_key, q.has_undo, q.cancelled_by, \
     (extract(epoch FROM clock_timestamp() - q.opened_at) * 1000000)::bigint AS age_micros, \
     (extract(epoch FROM q.run_at - clock_timestamp()) * 1000000)::bigint AS run_in_micros";
 
 /// The columns of the step `s`.
 pub(super) const STEP_COLUMNS: &str = "\
     s.number, s.name, uuid_send(s.id) AS step_id, s.value, s.is_error, s.called_method, s.call_state, s.is_optional, s.waits_for, \
-    s.end_number, s.accepts_dropped_fields AS step_accepts_dropped_fields, s.earlier_calls, \
+    s.end_number, s.accepts_dropped_fields AS step_accepts_dropped_fields, s.earlier_calls, s.has_no_effect, s.is_undo, \
     (extract(epoch FROM clock_timestamp() - s.in_doubt_since) * 1000000)::bigint AS doubt_micros";
+
+/// Returns the column `last_step` of the request `q`.
+pub(super) fn last_step_sql(schema: &str) -> String {
+    format!(
+        "(SELECT name FROM {schema}.steps WHERE request = q.id AND NOT is_optional ORDER BY number DESC LIMIT 1) AS last_step"
+    )
+}
 
 /// Returns the rows of one statement among those of its transaction.
 pub(super) fn rows_with<'a>(rows: &'a [PgRow], column: &'a str) -> impl Iterator<Item = &'a PgRow> {
@@ -48,6 +55,8 @@ pub(super) fn parse_request(row: &PgRow) -> Result<DurableRequest, DatabaseError
         identity: parse_utf8(row, "identity")?.map(Identity::new),
         trace: row.try_get::<Option<&str>, _>("trace")?.and_then(|trace| trace.parse().ok()),
         arguments: row.try_get("arguments")?,
+        http_key: row.try_get::<Option<_>, _>("http_key")?.map(Uuid::from_bytes),
+        has_undo: row.try_get("has_undo")?,
     })
 }
 
@@ -79,6 +88,11 @@ pub(super) fn parse_stop(row: &PgRow) -> Result<Stop, DatabaseError> {
     Ok(Stop { step: row.try_get("step")?, error: row.try_get("error")?, obstacle })
 }
 
+pub(super) fn parse_response(row: &PgRow) -> Result<Option<StoredResponse>, DatabaseError> {
+    let bytes: Option<Vec<u8>> = row.try_get("response")?;
+    bytes.map(|bytes| StoredResponse::from_bytes(&bytes).ok_or(DatabaseError::Protocol)).transpose()
+}
+
 /// Returns `None` for a row without a step. See [`parse_since`] for `sent_at`.
 pub(super) fn parse_step(row: &PgRow, sent_at: Instant) -> Result<Option<StepRow>, DatabaseError> {
     let Some(name) = parse_utf8(row, "name")? else { return Ok(None) };
@@ -102,6 +116,8 @@ pub(super) fn parse_step(row: &PgRow, sent_at: Instant) -> Result<Option<StepRow
         value: parse_utf8(row, "value")?.map(|json| StepValue { json, is_error }),
         in_doubt_since: parse_since(row, "doubt_micros", sent_at)?,
         call,
+        has_no_effect: row.try_get("has_no_effect")?,
+        is_undo: row.try_get("is_undo")?,
         is_optional: row.try_get("is_optional")?,
         waits_for: row.try_get::<Option<i32>, _>("waits_for")?.map(i32::cast_unsigned),
         end_number: row.try_get::<Option<i32>, _>("end_number")?.map(i32::cast_unsigned),
@@ -125,7 +141,7 @@ fn parse_duration(row: &PgRow, column: &str) -> Result<Option<Duration>, Databas
     Ok(micros.map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0))))
 }
 
-fn parse_utf8(row: &PgRow, column: &str) -> Result<Option<String>, DatabaseError> {
+pub(super) fn parse_utf8(row: &PgRow, column: &str) -> Result<Option<String>, DatabaseError> {
     let bytes: Option<Vec<u8>> = row.try_get(column)?;
     bytes.map(String::from_utf8).transpose().map_err(|_| DatabaseError::Protocol)
 }

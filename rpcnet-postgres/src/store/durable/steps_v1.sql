@@ -10,13 +10,16 @@ ALTER TABLE rpcnet.requests
     ADD obstacle text,                              -- why further runs alone do not help
     ADD value_count integer NOT NULL DEFAULT 0,     -- the values of its steps at its last claim
     ADD gap_since timestamptz,                      -- since when an earlier release may have run steps without storing them
-    ADD accepts_dropped_fields boolean NOT NULL DEFAULT false;
+    ADD accepts_dropped_fields boolean NOT NULL DEFAULT false,
+    ADD http_key uuid,                              -- the id of its Idempotency-Key, if that differs from request_id
+    ADD has_undo boolean NOT NULL DEFAULT false;    -- whether a cancel undoes it. It is then open with cancelled_by until its undo has ended
 
 DROP INDEX IF EXISTS rpcnet.requests_cluster_method_id_lane_run_at_idx;
 CREATE INDEX requests_due ON rpcnet.requests (cluster, method_id, lane, run_at) WHERE run_at IS NOT NULL;
 CREATE INDEX requests_listed ON rpcnet.requests (cluster, opened_at, id) WHERE kept_until IS NULL OR cancelled_by IS NOT NULL;
 CREATE INDEX requests_ended ON rpcnet.requests (kept_until) WHERE kept_until IS NOT NULL;
 CREATE INDEX requests_by_id ON rpcnet.requests (request_id);
+CREATE INDEX requests_by_http_key ON rpcnet.requests (http_key) WHERE http_key IS NOT NULL;
 
 CREATE OR REPLACE VIEW rpcnet.open_requests AS SELECT q.* FROM rpcnet.requests q
     WHERE kept_until IS NULL AND NOT EXISTS (SELECT FROM rpcnet.records r WHERE r.id = q.id AND r.state = 'responded');
@@ -33,6 +36,8 @@ CREATE TABLE rpcnet.steps (
     is_error boolean NOT NULL,      -- whether the value is the error of the called method
     is_optional boolean NOT NULL,   -- whether a run need not reach it
     accepts_dropped_fields boolean NOT NULL,
+    has_no_effect boolean NOT NULL, -- whether its keyed call was not executed, or has a recorded error
+    is_undo boolean NOT NULL,
     call_state text,                -- sent, interrupted, failed or answered
     name bytea NOT NULL,
     value bytea,                    -- JSON
@@ -43,7 +48,8 @@ CREATE TABLE rpcnet.steps (
 -- A step in a write. With the type of the table, a new column would break the running workers.
 CREATE TYPE rpcnet.step_change AS (
     number integer, name bytea, id uuid, value bytea, is_error boolean, doubt_age interval, called_method bigint, call_state text,
-    is_optional boolean, waits_for integer, end_number integer, accepts_dropped_fields boolean, earlier_calls bytea
+    is_optional boolean, waits_for integer, end_number integer, accepts_dropped_fields boolean, earlier_calls bytea, has_no_effect boolean,
+    is_undo boolean
 );
 
 -- A claimed request, one of its steps, or the times up to which a search has looked.
@@ -69,7 +75,7 @@ CREATE FUNCTION rpcnet.open_request(
     p_secret uuid, p_id uuid, p_fingerprint uuid, p_value_fingerprint uuid, p_token bigint, p_adopts bigint, p_first_sent_at bigint,
     p_lease interval, p_window interval,
     p_cluster text, p_method text, p_method_id bigint, p_request_id uuid, p_caller text, p_owner bytea, p_identity bytea, p_trace text,
-    p_arguments text
+    p_arguments text, p_http_key uuid, p_has_undo boolean
 ) RETURNS text LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '500ms' AS $$
 DECLARE
     v_now timestamptz := clock_timestamp();
@@ -115,12 +121,13 @@ BEGIN
     DELETE FROM rpcnet.steps WHERE request = p_id AND p_adopts IS NULL;
 
     -- The conversion of an adopted request keeps gap_since only if the store has lost writes since then.
-    INSERT INTO rpcnet.requests
-        (id, cluster, method, method_id, request_id, caller, owner, identity, trace, arguments, opened_at, run_at, steps_in, gap_since)
-        VALUES (
-            p_id, p_cluster, p_method, p_method_id, p_request_id, p_caller, p_owner, p_identity, p_trace, p_arguments, v_opened_at,
-            v_now + p_lease, v_steps_in, CASE WHEN v_steps_in = 'adopted' THEN to_timestamp(p_first_sent_at / 1000000.0) END
-        );
+    INSERT INTO rpcnet.requests (
+        id, cluster, method, method_id, request_id, caller, owner, identity, trace, arguments, http_key, has_undo, opened_at, run_at,
+        steps_in, gap_since
+    ) VALUES (
+        p_id, p_cluster, p_method, p_method_id, p_request_id, p_caller, p_owner, p_identity, p_trace, p_arguments, p_http_key, p_has_undo,
+        v_opened_at, v_now + p_lease, v_steps_in, CASE WHEN v_steps_in = 'adopted' THEN to_timestamp(p_first_sent_at / 1000000.0) END
+    );
     RETURN v_fence::text;
 END $$;
 
@@ -142,10 +149,10 @@ BEGIN
 
     INSERT INTO rpcnet.steps AS s (
         request, number, name, id, value, is_error, in_doubt_since, called_method, call_state, is_optional, waits_for,
-        end_number, accepts_dropped_fields, earlier_calls
+        end_number, accepts_dropped_fields, earlier_calls, has_no_effect, is_undo
     ) SELECT
         p_id, number, name, id, value, is_error, clock_timestamp() - doubt_age, called_method, call_state, is_optional,
-        waits_for, end_number, accepts_dropped_fields, earlier_calls
+        waits_for, end_number, accepts_dropped_fields, earlier_calls, has_no_effect, is_undo
     FROM unnest(p_steps) ON CONFLICT (request, number) DO UPDATE SET
         id = excluded.id,
         value = coalesce(s.value, excluded.value),
@@ -155,6 +162,7 @@ BEGIN
         called_method = coalesce(excluded.called_method, CASE WHEN NOT p_is_last THEN s.called_method END),
         call_state = coalesce(excluded.call_state, CASE WHEN NOT p_is_last THEN s.call_state END),
         is_optional = excluded.is_optional AND (p_is_last OR s.is_optional),
+        has_no_effect = excluded.has_no_effect AND (p_is_last OR s.has_no_effect),
         waits_for = excluded.waits_for,
         end_number = excluded.end_number,
         accepts_dropped_fields = excluded.accepts_dropped_fields,
@@ -347,14 +355,38 @@ END $$;
 -- The first version gives the record a pin that rpcnet.sweep_pins removes together with the request, but without its steps.
 ALTER FUNCTION rpcnet.cancel_request RENAME TO record_cancellation;
 
-CREATE FUNCTION rpcnet.cancel_request(p_id uuid, p_operator text) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
+-- Cancels an open request, and returns false if that changes nothing. With an undo, the request stays open for that. p_undo overrides
+-- requests.has_undo.
+CREATE FUNCTION rpcnet.cancel_request(p_id uuid, p_operator text, p_undo boolean DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '4s' AS $$
+DECLARE
+    q rpcnet.requests;
+    r rpcnet.records;
 BEGIN
-    IF NOT rpcnet.record_cancellation(p_id, p_operator) THEN
+    -- This waits for a handler that commits.
+    SELECT * INTO r FROM rpcnet.records WHERE id = p_id FOR UPDATE;
+    SELECT * INTO q FROM rpcnet.requests WHERE id = p_id;
+    IF NOT FOUND OR r.state = 'responded' THEN
         RETURN false;
     END IF;
 
-    UPDATE rpcnet.records SET check_at = rpcnet.pin() WHERE id = p_id;
-    PERFORM rpcnet.mark_ended(p_id);
+    -- Without its record, the request may have finished, and must not be undone.
+    IF r.id IS NULL OR NOT coalesce(p_undo, q.has_undo) THEN
+        UPDATE rpcnet.requests SET cancelled_by = NULL, has_undo = false WHERE id = p_id;
+        PERFORM rpcnet.record_cancellation(p_id, p_operator);
+        UPDATE rpcnet.records SET check_at = rpcnet.pin() WHERE id = p_id;
+        PERFORM rpcnet.mark_ended(p_id);
+        RETURN true;
+    ELSIF q.cancelled_by IS NOT NULL THEN
+        RETURN false;
+    END IF;
+
+    -- A run notices the new fence at its next renewal, so it has dropped its steps when its lease ends.
+    UPDATE rpcnet.requests SET cancelled_by = coalesce(p_operator, session_user), has_undo = true,
+        run_at = greatest(clock_timestamp(), CASE WHEN r.state = 'running' THEN rpcnet.end_of(r) END),
+        failures = 0, crashes = 0, lane = 0, step = NULL, error = NULL, obstacle = NULL, is_refused = false
+        WHERE id = p_id;
+    UPDATE rpcnet.records SET fence = fence + 1, state = 'unknown', ends_at = clock_timestamp(), check_at = rpcnet.pin() WHERE id = p_id;
     RETURN true;
 END $$;
 
@@ -413,7 +445,7 @@ BEGIN
     complete_for_micros := extract(epoch FROM v_now - v_store.forgotten) * 1000000;
 END $$;
 
--- As in its first version, but only for requests with a journal. Workers of release 0.2.5 call it.
+-- As in its first version, but only for requests with a journal, and without a pending undo. Workers of release 0.2.5 call it.
 CREATE OR REPLACE FUNCTION rpcnet.take_requests(
     p_cluster text, p_method_id bigint, p_lane integer, p_room integer, p_rows_max integer, p_lease interval, p_kept_min interval
 ) RETURNS TABLE (request rpcnet.requests, fingerprint uuid, value_fingerprint uuid, has_new_crash boolean)
@@ -426,6 +458,7 @@ DECLARE
 BEGIN
     FOR q IN SELECT * FROM rpcnet.requests
         WHERE cluster = p_cluster AND method_id = p_method_id AND lane = p_lane AND run_at <= v_now AND steps_in = 'journal'
+            AND cancelled_by IS NULL
         ORDER BY run_at LIMIT p_rows_max FOR UPDATE SKIP LOCKED
     LOOP
         EXIT WHEN p_room = 0;

@@ -21,6 +21,7 @@ pub(super) async fn open(
     claim: &Claim,
     request: &DurableRequest,
     adopts: Option<u64>,
+    flushes: bool,
 ) -> Result<Opened, StoreError> {
     let mut may_have_run = false;
     let result = async {
@@ -28,7 +29,8 @@ pub(super) async fn open(
         let first_sent_at = first_sent_at_sql(records, claim).await?;
 
         let call = open_call(records, claim, request, adopts, first_sent_at);
-        records.requests.unflushed.call(claim.record, &call, &mut may_have_run).await
+        let calls = if flushes { &records.flushed } else { &records.requests.unflushed };
+        calls.call(claim.record, &call, &mut may_have_run).await
     };
 
     match result.await.as_deref() {
@@ -84,6 +86,8 @@ fn open_call(
         name(&request.identity),
         readable_text(request.trace.map(|trace| trace.to_string()).as_deref()),
         text(&request.arguments),
+        or_null(request.http_key.map(|id| uuid(id.as_u128()))),
+        request.has_undo.to_string(),
     ];
     format!("open_request({})", arguments.join(", "))
 }
@@ -124,7 +128,7 @@ pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Writte
 /// Returns a value of the type `step_change`.
 fn step_sql(step: &StepRow) -> String {
     format!(
-        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         step.number,
         bytea(Some(step.name.as_bytes())),
         uuid(step.id.as_u128()),
@@ -138,6 +142,8 @@ fn step_sql(step: &StepRow) -> String {
         or_null(step.end_number.map(|number| number.to_string())),
         step.accepts_dropped_fields,
         bytea(step.earlier_calls.as_deref().map(str::as_bytes)),
+        step.has_no_effect,
+        step.is_undo,
     )
 }
 

@@ -176,7 +176,6 @@ impl Handovers {
     }
 
     /// Returns the note that keeps this turn from running a request that is not in memory.
-    #[cfg(feature = "tower")]
     pub(crate) fn blocking_note(
         &self,
         now: Instant,

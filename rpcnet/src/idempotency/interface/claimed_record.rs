@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::record_store::RecordStore;
 use crate::{
     call::Context,
-    idempotency::values::{RecordId, RequestOutcome, StoreError},
+    idempotency::values::{RecordId, RequestOutcome, StoreError, StoredResponse},
 };
 
 /// The record of the request that a handler runs. A store needs it to write the response in the handler's own transaction.
@@ -32,6 +32,7 @@ pub struct ClaimedRecord {
     /// Whether the handler has got the record, and so may have committed it.
     is_taken: Arc<AtomicBool>,
     is_durable: bool,
+    is_undo: bool,
 }
 
 impl ClaimedRecord {
@@ -43,6 +44,7 @@ impl ClaimedRecord {
             reported: Arc::default(),
             is_taken: Arc::default(),
             is_durable: false,
+            is_undo: false,
         }
     }
 
@@ -70,8 +72,15 @@ impl ClaimedRecord {
         self.is_durable
     }
 
-    pub(crate) fn of_durable_method(self) -> Self {
-        Self { is_durable: true, ..self }
+    /// Returns the response with which a result of the handler ends the request. After an undo, it stays cancelled. For the stores of
+    /// RpcNet.
+    #[doc(hidden)]
+    pub fn response_for(&self, result: StoredResponse) -> StoredResponse {
+        if self.is_undo { StoredResponse::cancellation() } else { result }
+    }
+
+    pub(crate) fn of_durable_method(self, is_undo: bool) -> Self {
+        Self { is_durable: true, is_undo, ..self }
     }
 
     pub(crate) fn of_handler(context: &Context) -> Option<&Self> {

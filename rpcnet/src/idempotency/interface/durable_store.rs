@@ -2,7 +2,7 @@
 //!
 //! A request is *open* from its [first claim](DurableStore::open) until its record has a response.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     claim::Claim,
@@ -24,7 +24,7 @@ pub trait DurableStore: Send + Sync {
     /// Creates the tables, if they are missing. A server without durable methods never calls it.
     fn prepare(&self) -> StoreFuture<'_, ()>;
 
-    /// Stores a new request together with its claim. The next write that waits for the disk also covers this one.
+    /// Stores a new request together with its claim. Without `flushes`, only the next write that waits for the disk covers this one.
     ///
     /// `adopts` is the fence of a record that a method without `durable` has left unfinished. The request then takes that record over.
     fn open<'a>(
@@ -32,10 +32,15 @@ pub trait DurableStore: Send + Sync {
         claim: &'a Claim,
         request: &'a DurableRequest,
         adopts: Option<u64>,
+        flushes: bool,
     ) -> StoreFuture<'a, Opened>;
 
-    /// Returns the state of a request id, or `None` if it is unknown.
+    /// Returns the state of a request id, or `None` if it is unknown. An open request is on the disk afterwards. A cancelled one has
+    /// its response at once, also while its undo runs.
     fn find(&self, record: RecordId, with_arguments: bool) -> StoreFuture<'_, Option<FoundRequest>>;
+
+    /// Like [`find`](Self::find), in one query. It omits the arguments, and can omit a large response.
+    fn find_all<'a>(&'a self, records: &'a [RecordId]) -> StoreFuture<'a, BTreeMap<RecordId, FoundRequest>>;
 
     /// Claims the open requests of `cluster` that are due, those with the earliest time first.
     ///
@@ -75,6 +80,10 @@ pub trait DurableStore: Send + Sync {
     /// Puts an open request at the front of its lane, and clears its crashes and its obstacle. Returns false if it is not open.
     fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool>;
 
-    /// Raises the fence of an open request, and gives its record the response of a cancellation. Returns false if it is not open.
-    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool>;
+    /// Raises the fence of an open request, and marks it as cancelled. Returns false if that changes nothing.
+    ///
+    /// With an undo, the request stays open, and is due when its last claim has expired. Otherwise its record gets the response of a
+    /// cancellation. `undo` overrides [`DurableRequest::has_undo`].
+    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str, undo: Option<bool>)
+    -> StoreFuture<'a, bool>;
 }

@@ -33,6 +33,10 @@ pub struct DurableRequest {
     pub trace: Option<TraceContext>,
     /// The arguments in JSON.
     pub arguments: String,
+    /// The id of its `Idempotency-Key`, if that differs from the request id.
+    pub http_key: Option<Uuid>,
+    /// Whether a cancel undoes it, or has undone it.
+    pub has_undo: bool,
 }
 
 impl DurableRequest {
@@ -87,6 +91,8 @@ pub struct ClaimedRequest {
     pub stop: Stop,
     /// Whether the last run has not reported its end. `history` includes that crash.
     pub has_crashed: bool,
+    /// Whether it is cancelled, and only its undo remains.
+    pub is_cancelled: bool,
     /// See [`RequestFacts`].
     pub facts: RequestFacts,
     /// Its steps in their order, or `None` if they need a [read](super::DurableStore::read_steps) of their own.
@@ -117,6 +123,8 @@ pub enum FoundState {
         failures: u32,
         /// The end of its last failed run.
         stop: Stop,
+        /// The step that it has begun last.
+        last_step: Option<String>,
     },
     /// It has a result. The response is `None` if it is no longer stored.
     Responded(Option<StoredResponse>),

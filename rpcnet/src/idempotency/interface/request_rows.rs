@@ -9,12 +9,12 @@ use super::{
     open_request::DurableRequest,
     runs::{RunHistory, Stop},
 };
-use crate::idempotency::values::{RecordId, RequestState};
+use crate::idempotency::values::{RecordId, RequestState, StoredResponse};
 
 /// The time after which a due request that no worker has taken counts as delayed. Its method may have no ready worker.
 pub const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 
-/// Selects open and cancelled requests. Each condition that is set must hold.
+/// Selects requests. Each condition that is set must hold.
 #[derive(Debug, Clone, Default)]
 pub struct RequestQuery {
     /// The name of their cluster.
@@ -23,7 +23,7 @@ pub struct RequestQuery {
     pub methods: Option<Vec<String>>,
     /// The services whose requests do not match.
     pub except: Vec<String>,
-    /// A request id, or the id of a record. With it, cancelled requests match too, and the rows have their details.
+    /// A request id, the id of an HTTP key, or that of a record. With it, ended requests match too, and the rows have their details.
     pub id: Option<Uuid>,
     /// Their state. Without it and without `id`, cancelled requests do not match.
     pub state: Option<RequestState>,
@@ -59,12 +59,21 @@ pub struct RequestRow {
     pub history: RunHistory,
     /// The time until its next run, or `None` if it waits for an operator.
     pub run_in: Option<Duration>,
-    /// The first that applies of: cancelled, held, refused, running and waiting.
+    /// The first that applies of: cancelled, finished, held, refused, running and waiting. It is cancelled only after its undo.
     pub state: RequestState,
     /// See [`NextRun`](super::NextRun).
     pub stop: Stop,
     /// The name of the operator.
     pub cancelled_by: Option<String>,
+    /// The step that it has begun last.
+    pub last_step: Option<String>,
+    /// The response of a finished request. It is a detail, and a store can cut it after [`Self::RESPONSE_BYTES_MAX`] + 1 bytes.
+    pub response: Option<StoredResponse>,
+}
+
+impl RequestRow {
+    /// The size of the largest response that an operator gets.
+    pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 }
 
 /// The open requests of one method. It travels in the report of a server, so a new field needs a default.

@@ -70,6 +70,14 @@ pub struct Stop {
 }
 
 impl Stop {
+    /// Returns the step that a request waits for. A handler that does not fit stops at a step that it has not begun.
+    pub(crate) fn current_step(&self, is_running: bool, last_step: Option<String>) -> Option<String> {
+        if is_running || self.obstacle == Some(Obstacle::NewStep) {
+            return last_step;
+        }
+        self.step.clone().or(last_step)
+    }
+
     /// Returns the end of a run that no step has caused.
     pub(crate) fn without_step(error: String) -> Self {
         Self { error: Some(error), ..Self::default() }

@@ -22,6 +22,10 @@ pub struct StepRow {
     pub in_doubt_since: Option<Instant>,
     /// The keyed call that it has made since then.
     pub call: Option<StepCallMark>,
+    /// Whether its last run has proved that it has no effect: its keyed call was not executed, or has a recorded error.
+    pub has_no_effect: bool,
+    /// Whether it belongs to the undo of its request. Such steps follow all others.
+    pub is_undo: bool,
     /// Whether a run need not reach it: an operator has allowed or skipped it, or it is the answer of `Context::patched`.
     pub is_optional: bool,
     /// The number of steps that a rerun reaches before it runs this one, or returns its value. Without a value, it is 0 if an operator has
@@ -45,12 +49,19 @@ impl StepRow {
             value: None,
             in_doubt_since: None,
             call: None,
+            has_no_effect: false,
+            is_undo: false,
             is_optional: false,
             waits_for: Some(number),
             end_number: None,
             accepts_dropped_fields: false,
             earlier_calls: None,
         }
+    }
+
+    /// Returns whether it may have taken effect without a value.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.value.is_none() && !self.is_optional && !self.has_no_effect
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn without_running(found: ClaimResult, id: Uuid, limits: Option<&Cach
     })
 }
 
-fn already_completed(id: Uuid) -> Status {
+pub(crate) fn already_completed(id: Uuid) -> Status {
     let message = format!(
         "request {id} has completed, but its response is no longer recorded (limits: `CacheLimits::response_bytes_max`, \
          `bytes_max`), or an earlier release has recorded it without its caller or with other types; it was not run again: \
@@ -140,7 +140,7 @@ pub(crate) fn lease_timeout(id: Uuid) -> Status {
 
 pub(crate) fn request_cancelled() -> Status {
     let message =
-        "an operator has cancelled this request; some of its steps have run, and it does not run again";
+        "an operator has cancelled this request, and it does not run again; some of its steps may have run";
     Status::new(Reason::RequestCancelled, Executed::Yes, message)
 }
 

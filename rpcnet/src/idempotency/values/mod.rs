@@ -17,7 +17,9 @@ pub use self::{
     key::{CallerId, Fingerprint, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},
-    request_info::{Obstacle, RequestFilter, RequestInfo, RequestPage, RequestState, StepInfo, StepState},
+    request_info::{
+        Obstacle, RequestFilter, RequestInfo, RequestPage, RequestState, StepInfo, StepState, UndoState,
+    },
     stats::KeyedCallStats,
 };
 pub(super) use self::{

@@ -61,8 +61,9 @@ impl StoredResponse {
         Ok(Self::new(&Response::new(kind, encoded)))
     }
 
-    /// Returns the response that ends a durable request which an operator has cancelled.
-    pub(crate) fn cancellation() -> Self {
+    /// Returns the response that ends a durable request which an operator has cancelled. For `rpcnet-postgres`.
+    #[doc(hidden)]
+    pub fn cancellation() -> Self {
         Self { kind: ResponseKind::AppError, bytes: [Codec::JSON_PREFIX, CANCELLATION].concat().into() }
     }
 

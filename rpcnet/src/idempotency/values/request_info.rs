@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// An open or cancelled request of a durable method.
+/// A request of a durable method.
 ///
 /// The fields marked *private* are `None` unless the reader may read the texts of errors: it needs an access rule for `rpcnet/*`, or an
 /// unsecured loopback port. Only a server of the request's service returns them.
@@ -20,11 +20,11 @@ pub struct RequestInfo {
     pub request_id: Option<Uuid>,
     /// The name of its caller, unless that is anonymous. Private.
     pub caller: Option<String>,
-    /// Whether it runs, waits, or needs an operator.
+    /// Whether it runs, waits, needs an operator, or has ended.
     pub state: RequestState,
     /// The time since a worker has stored it.
     pub age: Duration,
-    /// The time until its next run. `None` while it runs, and if it is held or cancelled.
+    /// The time until its next run. `None` while it runs, if it is held, and after its end.
     pub next_run_in: Option<Duration>,
     /// The number of its runs that have ended without a result.
     pub failures: u32,
@@ -32,13 +32,25 @@ pub struct RequestInfo {
     pub crashes: u32,
     /// The step at which its last failed run has stopped.
     pub step: Option<String>,
-    /// The error of that run. Private.
+    /// The step that it has begun last.
+    #[serde(default)]
+    pub last_step: Option<String>,
+    /// The error of its last failed run. Private.
     pub error: Option<String>,
     /// The reason why further runs alone do not help, if that run has found one.
     #[serde(default)]
     pub obstacle: Option<Obstacle>,
     /// The operator that has cancelled it. Private.
     pub cancelled_by: Option<String>,
+    /// The progress of its undo, if it was cancelled with one.
+    #[serde(default)]
+    pub undo: Option<UndoState>,
+    /// The value or the error of a finished request in JSON, up to 1 MiB. Private.
+    #[serde(default)]
+    pub result: Option<String>,
+    /// Whether a finished request has ended with an error of its method.
+    #[serde(default)]
+    pub has_failed: bool,
     /// The trace of its first call, as in the header `traceparent`. Private.
     pub trace: Option<String>,
     /// Its arguments in JSON. Private, and `None` in a list.
@@ -47,7 +59,7 @@ pub struct RequestInfo {
     pub steps: Vec<StepInfo>,
 }
 
-/// The state of a durable request without a result of its handler.
+/// The state of a durable request. While its undo is pending, a cancelled request has one of the first four.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -62,6 +74,8 @@ pub enum RequestState {
     Held,
     /// An operator has ended it.
     Cancelled,
+    /// Its handler has returned a result. Only a search for its id finds it.
+    Finished,
     /// A state of a later release.
     #[serde(other)]
     Unknown,
@@ -76,9 +90,24 @@ impl RequestState {
             Self::Refused => "refused",
             Self::Held => "held",
             Self::Cancelled => "cancelled",
+            Self::Finished => "finished",
             Self::Unknown => "unknown",
         }
     }
+}
+
+/// The progress of the undo of a cancelled request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum UndoState {
+    /// The workers finish the steps in doubt, or run the undo.
+    Pending,
+    /// The undo has returned `Ok`.
+    Done,
+    /// A state of a later release.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The reason why an open request needs other code or an operator. Its [`error`](RequestInfo::error) has the details.
@@ -135,6 +164,12 @@ pub struct StepInfo {
     pub id: Option<Uuid>,
     /// Its outcome so far.
     pub state: StepState,
+    /// Whether it belongs to the undo of the request.
+    #[serde(default)]
+    pub is_undo: bool,
+    /// Whether it has made a keyed call. If the called method is durable, its request has the id of this step.
+    #[serde(default)]
+    pub has_keyed_call: bool,
     /// Whether its service has a record of its id, and so refuses that even after the permission of an operator.
     pub needs_new_id: bool,
     /// Its value in JSON. [Private](RequestInfo).
@@ -155,6 +190,8 @@ pub enum StepState {
     Unanswered,
     /// It has no value. Its function still runs or has failed, and **may have taken effect**.
     Started,
+    /// It has no value, and its keyed call has provably not run.
+    NotExecuted,
     /// It has no value, and an operator has allowed or skipped it. The handler may run it or leave it out.
     Optional,
     /// A state of a later release, or stored steps that the server cannot read.

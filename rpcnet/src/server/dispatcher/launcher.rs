@@ -33,6 +33,14 @@ impl Launcher {
         Self { keyed, detached, durable }
     }
 
+    pub(super) fn read_status(
+        &self,
+        route: &Route,
+        request: ReceivedRequest,
+    ) -> Result<HandlerFuture, Status> {
+        durable::status(&self.durable, route, request)
+    }
+
     #[inline]
     pub(super) fn start(
         &self,

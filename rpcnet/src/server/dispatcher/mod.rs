@@ -15,6 +15,8 @@
 //! layer rejects it only for lack of room, it can learn whether its own request has a record: see `layers/keyed.rs` and
 //! `layers/queries.rs`.
 //!
+//! The `status` of a durable method runs nothing, and gets its reply after step 3.
+//!
 //! This is the path of an ordinary call. Calls with another [`Purpose`] only exchange facts about keyed requests, and leave it early.
 
 mod launcher;
@@ -269,8 +271,9 @@ impl RequestDispatcher {
     /// Starts to measure a call that has arrived at `now`.
     #[inline]
     pub(super) fn measure_call(&self, context: Context, now: Instant) -> ServedCall {
-        let route = self.router.find(context.head().method);
-        ServedCall::new(route.map_or(&self.router.unknown_method_errors, |route| &route.errors), context, now)
+        let method = context.head().method;
+        let errors = self.router.find(method).map(|route| route.errors_of(method));
+        ServedCall::new(errors.unwrap_or(&self.router.unknown_method_errors), context, now)
     }
 
     /// See [`drain_cutoff`].

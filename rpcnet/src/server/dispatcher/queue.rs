@@ -12,7 +12,7 @@ use crate::server::{
 };
 use crate::{
     base::{Reason, Sentence, Status},
-    call::Response,
+    call::{Response, Verb},
     descriptor::Idempotency,
     server::{
         admission::{Admission, RunPermit},
@@ -62,6 +62,10 @@ impl CallQueue {
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
+        if route.verb(request.context.head().method) == Some(Verb::Status) {
+            return self.launcher.read_status(route, request);
+        }
+
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
         let mut checked = check_version(route, &mut request);
         if route.idempotency == Idempotency::Keyed {

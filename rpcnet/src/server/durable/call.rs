@@ -1,8 +1,12 @@
-//! The call of a durable method. It stores and runs a new request, and waits for the runners if its request is open.
+//! The call of a durable method. It stores and runs a new request, and waits for the runners if its request is open. A `start` returns
+//! once its request is on the disk.
 //!
 //! All refusals precede the write of the request. After that, the workers own it, and no error counts as not executed.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
@@ -11,16 +15,17 @@ use super::{
     arguments,
     execute::{Origin, RunEnd, execute},
     held_request::HeldRequest,
+    runner::run_started,
     state::{DurableCalls, Engine},
     wait::{self, StillOpen, wait_for_result},
 };
 use crate::{
-    base::{Executed, Reason, Status},
-    call::Response,
+    base::{Executed, Reason, ResponseKind, Status},
+    call::{HttpKey, Response, Verb},
     descriptor::MethodLayout,
     idempotency::{
         Alias, ClaimedRequest, DurableRequest, FoundState, KeyedCallAction, Opened, PendingClaim,
-        RequestFacts, RequestKey, RunHistory, Stop,
+        RequestFacts, RequestKey, RunHistory, Stop, statuses,
         store::{ClaimResult, StoreError},
     },
     server::{
@@ -50,6 +55,8 @@ struct NewCall {
     pending: Box<PendingClaim>,
     /// Whether an earlier call may have run the request.
     is_known: bool,
+    /// Set for a `start`, whose run outlives its call.
+    starts_in: Option<Weak<DurableCalls>>,
 }
 
 /// The reason why a call does not run its request.
@@ -61,7 +68,7 @@ enum NoRun {
 
 /// Starts a call that has passed all checks. They are not repeated for the later runs of its request.
 pub(crate) fn start(
-    calls: &DurableCalls,
+    calls: &Arc<DurableCalls>,
     route: &Arc<Route>,
     method: &'static MethodLayout,
     mut request: ReceivedRequest,
@@ -69,13 +76,17 @@ pub(crate) fn start(
     let (engine, context) = (Arc::clone(&calls.engine), request.context.clone());
     let name = engine.keyed.identify(route, &context)?;
     let key = name.key();
+    let is_start = route.verb(context.head().method) == Some(Verb::Start);
     engine.keyed.mark_used();
 
     let json = arguments::to_json(method, &request);
     request.permits.memory.grow_decoded(json.as_ref().map_or(0, String::len))?;
     let payload = json.is_ok().then(|| request.payload.clone());
 
-    let response: HandlerFuture = match engine.keyed.find_or_claim(route, key, &request) {
+    let action = engine.keyed.find_or_claim(route, key, &request);
+    let is_attached = matches!(action, KeyedCallAction::Wait(_));
+
+    let response: HandlerFuture = match action {
         KeyedCallAction::ClaimFromStore(pending) => {
             let stored = json.map(|arguments| DurableRequest {
                 cluster: calls.cluster_name().to_owned(),
@@ -86,12 +97,25 @@ pub(crate) fn start(
                 identity: context.identity().cloned(),
                 trace: context.trace(),
                 arguments,
+                http_key: HttpKey::id_in(&context).filter(|id| *id != key.request_id),
+                has_undo: method.descriptor.undo,
             });
             let alias = alias_of(&engine.keyed, key, &context);
             let (engine, is_known) = (Arc::clone(&engine), context.retry().is_some());
+            let starts_in = is_start.then(|| Arc::downgrade(calls));
 
             calls.detached.start(route, request, |request| {
-                NewCall { engine, route: Arc::clone(route), request, stored, alias, pending, is_known }.run()
+                NewCall {
+                    engine,
+                    route: Arc::clone(route),
+                    request,
+                    stored,
+                    alias,
+                    pending,
+                    is_known,
+                    starts_in,
+                }
+                .run()
             })
         }
         KeyedCallAction::Wait(attached) => {
@@ -102,6 +126,13 @@ pub(crate) fn start(
         }
         KeyedCallAction::Run(_) => unreachable!("a server with a durable method has a store"),
     };
+
+    if is_start {
+        return Ok(Box::pin(async move {
+            confirm_start(&engine, name.key(), method, payload, response, is_attached).await?;
+            Ok(started())
+        }));
+    }
 
     // The wait is not detached, so it ends when its caller leaves.
     Ok(Box::pin(async move {
@@ -120,6 +151,44 @@ pub(crate) fn start(
     }))
 }
 
+/// Returns once the request is on the disk with the arguments of the call. `response` is that of the call, or of the one to which it is
+/// attached.
+async fn confirm_start(
+    engine: &Engine,
+    key: RequestKey<'_>,
+    method: &MethodLayout,
+    payload: Option<Bytes>,
+    response: HandlerFuture,
+    is_attached: bool,
+) -> Result<(), Status> {
+    // An ordinary call in this process returns only after its run.
+    let stored_by_other_call = async {
+        while !matches!(has_stored_arguments(engine, key, method, payload.clone()).await, Ok(true)) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        result = response => result,
+        () = stored_by_other_call, if is_attached => return Ok(()),
+    };
+    let Err(status) = result else { return Ok(()) };
+
+    match status.reason() {
+        Reason::RequestCancelled | Reason::AlreadyCompleted => Ok(()),
+        Reason::RequestIdReused if has_stored_arguments(engine, key, method, payload).await? => Ok(()),
+        Reason::StepIncomplete => match wait::find(engine, key, false).await?.map(|found| found.state) {
+            Some(FoundState::Open { .. } | FoundState::Responded(_)) => Ok(()),
+            _ => Err(statuses::commit_unresolved(key.request_id)),
+        },
+        _ => Err(status),
+    }
+}
+
+fn started() -> Response {
+    Response::new(ResponseKind::Ok, arguments::json_message("null"))
+}
+
 /// Compares the values. Their bytes can differ, because a new version of the arguments can have a further field.
 async fn has_stored_arguments(
     engine: &Engine,
@@ -136,9 +205,17 @@ async fn has_stored_arguments(
 impl NewCall {
     async fn run(mut self) -> Result<Response, Status> {
         let claimed = self.store_request().await;
-        let Self { engine, route, request, pending, .. } = self;
+        let Self { engine, route, request, pending, starts_in, .. } = self;
 
         let result = match claimed {
+            Ok((held, origin)) if let Some(calls) = starts_in => {
+                // Without its server, the request is dropped, and so is due for other workers.
+                if let Some(calls) = calls.upgrade() {
+                    run_started(&calls, &route, request, held, origin);
+                }
+                drop(pending.finish(Err(StillOpen::status())));
+                return Ok(started());
+            }
             Ok((held, origin)) => match execute(&engine, &route, request, held, origin).await {
                 RunEnd::Responded(response) => Ok(response),
                 RunEnd::Failed(status) => Err(status),
@@ -164,7 +241,8 @@ impl NewCall {
             self.check_refusals(adopts.is_some()).await.map_err(NoRun::Status)?;
             let stored = self.stored.as_ref().map_err(|refusal| NoRun::Status(refusal.clone()))?;
 
-            let fence = match self.engine.store().open(self.pending.claim(), stored, adopts).await {
+            let flushes = self.starts_in.is_some();
+            let fence = match self.engine.store().open(self.pending.claim(), stored, adopts, flushes).await {
                 Ok(Opened::Claimed(fence)) => fence,
                 Ok(Opened::Exists) => {
                     self.is_known = true;
@@ -191,6 +269,7 @@ impl NewCall {
                 history: RunHistory::default(),
                 stop: Stop::default(),
                 has_crashed: false,
+                is_cancelled: false,
                 facts: RequestFacts::default(),
                 steps: adopts.is_none().then(Vec::new),
             };

@@ -1,6 +1,6 @@
 //! Runs the handler of a durable request once. Then it ends the request, or leaves it open for the next run.
 
-use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ use crate::{
     call::{Context, KeyedExecution, Response},
     codec::Codecs,
     idempotency::{
-        DurableRequest, NextRun, WriteKind, Written,
+        DurableRequest, NextRun, Obstacle, WriteKind, Written,
         store::{StoreError, StoredResponse},
     },
     server::{
@@ -45,6 +45,8 @@ pub(super) enum Origin {
     NewRequest,
     /// A call whose request has begun before its method became durable.
     AdoptedRequest,
+    /// The `start` of a new request, which has already returned.
+    Start,
     Runner,
 }
 
@@ -61,13 +63,28 @@ pub(super) enum RunEnd {
 pub(super) async fn execute(
     engine: &Engine,
     route: &Arc<Route>,
+    call: ReceivedRequest,
+    held: HeldRequest,
+    origin: Origin,
+) -> RunEnd {
+    let record = held.claim.record;
+    let end = run_passes(engine, route, call, held, origin).await;
+
+    engine.watcher.handle_change(record);
+    end
+}
+
+/// Calls the handler. A further pass follows if its answers of `Context::patched` do not fit the begun steps, or if the undo can start.
+async fn run_passes(
+    engine: &Engine,
+    route: &Arc<Route>,
     mut call: ReceivedRequest,
     mut held: HeldRequest,
     origin: Origin,
 ) -> RunEnd {
     let is_step = call.context.head().step_of.is_some();
     let mut progress = match held.take_steps().await {
-        Ok(rows) => Progress::new(rows, held.facts.gap_since),
+        Ok(rows) => Progress::new(rows, held.facts.gap_since, held.is_cancelled),
         Err(failure) => return leave_open(engine, held, &failure, is_step).await,
     };
     let mut first_misfit = None;
@@ -75,33 +92,43 @@ pub(super) async fn execute(
     // Each run decodes the stored arguments.
     call.payload = Bytes::new();
 
-    // The handler runs several times only if its answers of `Context::patched` do not fit the begun steps.
     let failure = loop {
+        if let Some(failure) = obstacle_of_undo(route, &held, &progress) {
+            break failure;
+        }
+
         let run = Run::new(
             Arc::clone(&held.request),
             progress,
             held.claim.for_handler(),
-            (origin != Origin::Runner).then(|| call.context.clone()),
-            origin != Origin::NewRequest,
+            matches!(origin, Origin::NewRequest | Origin::AdoptedRequest).then(|| call.context.clone()),
+            matches!(origin, Origin::AdoptedRequest | Origin::Runner),
             engine.records().is_shared(),
             engine.warned_calls.clone(),
         );
-        held.run = Some(Arc::clone(&run));
-        if first_misfit.is_some() {
+        if held.run.replace(Arc::clone(&run)).is_some() {
             run.write_soon();
         }
 
         let context = handler_context(&call.context, &run);
         let result = run_handler(route, &context, &mut call.permits, &held, &run).await;
 
-        let failure = match (run.committed_response(), result) {
+        let result = match (run.committed_response(), result) {
             (Some(response), _) => return end_after_commit(held, &run, response).await,
             (None, Err(error)) => return end_without_store(engine, &held.request, &error),
-            (None, Ok(result)) => match judge(route, &context, &run, result) {
-                Ok(response) => return respond(engine, held, response, origin).await,
-                Err(failure) if failure.is_misfit() => first_misfit.get_or_insert(failure).clone(),
-                Err(failure) => break failure,
-            },
+            (None, Ok(result)) => result,
+        };
+
+        let undo = run.progress.lock().for_undo();
+        if let Some(undo) = undo {
+            (progress, first_misfit) = (undo, None);
+            continue;
+        }
+
+        let failure = match judge(route, &context, &run, result) {
+            Ok(response) => return respond(engine, held, response, origin).await,
+            Err(failure) if failure.is_misfit() => first_misfit.get_or_insert(failure).clone(),
+            Err(failure) => break failure,
         };
 
         let other = run.progress.lock().with_other_patches();
@@ -111,6 +138,30 @@ pub(super) async fn execute(
         };
     };
     leave_open(engine, held, &failure, is_step).await
+}
+
+/// Returns the reason why this worker cannot undo a cancelled request.
+fn obstacle_of_undo(route: &Route, held: &HeldRequest, progress: &Progress) -> Option<Failure> {
+    if !progress.phase().is_undo() {
+        return None;
+    }
+
+    let (severity, problem) = if held.facts.gap_since.is_some() {
+        (
+            Severity::Held,
+            "an earlier release may have run steps without storing them, so its undo could miss one",
+        )
+    } else if route.method.is_some_and(|method| method.descriptor.undo) {
+        return None;
+    } else {
+        (
+            Severity::Blocked,
+            "it is cancelled, and this code has no undo; deploy code with `#[rpc(durable, undo)]`",
+        )
+    };
+
+    let advice = Some("to undo it by hand, end it first (`cancel --no-undo`)");
+    Some(Failure { obstacle: Some(Obstacle::Handler), advice, ..Failure::new(severity, problem.to_owned()) })
 }
 
 /// Gives the first run only what each later one can have, so that a mistake shows in the first test.
@@ -142,7 +193,13 @@ async fn run_handler(
 
     let handler = poll_fn(|cx| {
         let poll = Pin::new(&mut execution).poll(cx);
-        run.progress.lock().handle_pause();
+        let mut progress = run.progress.lock();
+        progress.handle_pause();
+
+        // The handler of a cancelled request waits at its next step for good.
+        if poll.is_pending() && progress.has_run_all_doubts() {
+            return Poll::Ready(Err(report::incomplete(report::Outlook::Retried, "it is cancelled")));
+        }
         poll
     });
     let result = tokio::select! {
@@ -209,7 +266,16 @@ fn judge(
         ));
     }
 
+    if run.progress.lock().phase().is_settling() {
+        return Err(run.progress.lock().failure_of_settling(result.err().as_ref()));
+    }
+
     let failure = match result {
+        Ok(response) if run.is_undo && response.kind == ResponseKind::Ok => match run.check_may_end() {
+            Ok(()) => return Ok(StoredResponse::cancellation()),
+            Err(status) => Failure::new(Severity::Transient, status.message().to_owned()),
+        },
+        Ok(error) if run.is_undo => undo_failed(route, context, run, &error),
         Ok(response)
             if response.kind == ResponseKind::Ok || context.is_marked_as_final(route.method, &response) =>
         {
@@ -233,6 +299,21 @@ fn judge(
     Err(progress.failure().cloned().unwrap_or(failure))
 }
 
+/// The request has no result that could carry the final error of an undo, so an operator gets it.
+fn undo_failed(route: &Route, context: &Context, run: &Run, error: &Response) -> Failure {
+    let text = error.error_text(route.method);
+    let text = truncate_text(&text, ERROR_BYTES_MAX);
+
+    if context.is_marked_as_final(route.method, error) {
+        let advice = Some("retry it, or undo the rest by hand and end it (`cancel --no-undo`)");
+        return Failure {
+            advice,
+            ..Failure::new(Severity::Held, format!("its undo has returned a final error: {text}"))
+        };
+    }
+    after_step(run.progress.lock().failure(), format!("its undo has returned an error: {text}"))
+}
+
 fn result_too_large(bytes: usize) -> Failure {
     let message = format!(
         "its result has {bytes} bytes in JSON, and a durable method stores at most {} MiB; store it elsewhere, and return its key",
@@ -241,12 +322,15 @@ fn result_too_large(bytes: usize) -> Failure {
     Failure::new(Severity::Held, message)
 }
 
-/// `tolerated` is the failure of a step that has not kept the handler from ending the request.
 fn unmarked_error(tolerated: Option<&Failure>, text: &str) -> Failure {
     let message = format!(
         "the method has returned an error (if it is a refusal and no outage, pass exactly that value through `Context::final_error`): {text}"
     );
+    after_step(tolerated, message)
+}
 
+/// `tolerated` is the failure of a step that has not kept the handler from ending the request.
+fn after_step(tolerated: Option<&Failure>, message: String) -> Failure {
     let step_error = tolerated.and_then(|failure| failure.cause.as_deref());
     let cause = step_error.map(|error| {
         format!(
@@ -286,7 +370,9 @@ async fn respond(engine: &Engine, held: HeldRequest, response: StoredResponse, o
 
     match held.end(WriteKind::Respond(response.clone())).await {
         Ok(Written::Stored) => {
-            if origin == Origin::Runner
+            if response.is_cancellation() {
+                log!(info, request, "the workers have undone a cancelled request");
+            } else if origin == Origin::Runner
                 && let Some(suppressed) = warning_due("finished request", &request.method)
             {
                 log!(info, request, suppressed, "the workers have finished a durable request");

@@ -36,6 +36,8 @@ pub(super) struct HeldRequest {
     /// The end of the last failed run.
     pub(super) stop: Stop,
     pub(super) facts: RequestFacts,
+    /// Whether only its undo remains.
+    pub(super) is_cancelled: bool,
     /// Its last changes are written if the request is dropped.
     pub(super) run: Option<Arc<Run>>,
     /// `None` unless the claim has returned them.
@@ -46,7 +48,8 @@ pub(super) struct HeldRequest {
 
 impl HeldRequest {
     pub(super) fn new(records: &Arc<Records>, claimed: ClaimedRequest) -> Self {
-        let ClaimedRequest { record, fence, request, history, stop, facts, steps, .. } = claimed;
+        let ClaimedRequest { record, fence, request, history, stop, facts, steps, is_cancelled, .. } =
+            claimed;
         let mut claim = HeldClaim::new(records, record, fence, request.request_id);
 
         let lost = Arc::new(Notify::new());
@@ -59,6 +62,7 @@ impl HeldRequest {
             history,
             stop,
             facts,
+            is_cancelled,
             run: None,
             steps,
             lost,

@@ -4,21 +4,22 @@
 //!
 //! | files | job |
 //! |---|---|
-//! | `call`, `wait` | a call stores its request and runs it, or waits for the runs of an open one |
+//! | `call`, `status`, `wait` | a call stores its request and runs it, reads its state, or waits for the runs of an open one |
 //! | `runner`, `census` | claim the requests that are due; count and sweep them |
-//! | `operator_methods`, `operator`, `permissions` | list, retry and cancel requests, and remove their obstacles |
+//! | `operator_methods`, `operator`, `describe`, `permissions` | list, retry and cancel requests, and remove their obstacles |
 //! | `execute` | runs the handler once, and ends the request or leaves it open |
 //! | `held_request` | a request with a claim, and its writes |
 //! | `steps/` | the steps of one run |
 //! | `earlier/` | reads the steps that earlier releases have stored |
 //! | `memory/` | the store for development and tests |
-//! | `state`, `arguments`, `schedule`, `report` | shared state, stored arguments, the backoff, and texts for callers and the log |
+//! | `state`, `watch`, `arguments`, `schedule`, `report` | shared state, the queries of waiting callers, stored arguments, the backoff, and texts for callers and the log |
 //!
 //! The trait of the stores is [`DurableStore`](crate::idempotency::DurableStore).
 
 mod arguments;
 mod call;
 mod census;
+mod describe;
 mod earlier;
 mod execute;
 mod held_request;
@@ -30,8 +31,10 @@ mod report;
 mod runner;
 mod schedule;
 mod state;
+mod status;
 mod steps;
 mod wait;
+mod watch;
 
 pub(crate) use self::{
     call::start,
@@ -39,6 +42,7 @@ pub(crate) use self::{
     operator_methods::OperatorMethods,
     runner::continue_requests,
     state::{DurableCalls, check_store, development_store, prepare_store},
+    status::status,
 };
 pub use self::{
     memory::{MemoryAccess, MemoryRecords},

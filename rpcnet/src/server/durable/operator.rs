@@ -1,18 +1,26 @@
-//! Lists, shows, retries and cancels open requests for an operator.
+//! Lists, shows, retries and cancels requests for an operator.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::{earlier, held_request::HeldRequest, permissions::Obstructed, report::log, state::DurableCalls};
+use super::{
+    describe::{self, key_of},
+    earlier,
+    held_request::HeldRequest,
+    permissions::Obstructed,
+    report::log,
+    state::DurableCalls,
+    steps::Phase,
+};
 use crate::{
-    base::{Code, Executed, Reason, Status, error_text, log_limit::error_due},
+    base::{Code, Executed, Reason, Status, log_limit::error_due},
     client::requests::{ALL_METHODS, Action, Change, Scope},
     idempotency::{
-        CallState, DurableStore, ListPosition, NextRun, RequestFilter, RequestInfo, RequestPage,
-        RequestQuery, RequestRow, RequestState, StepInfo, StepRow, StepState, Stop, WriteKind,
-        store::{RecordId, StoreError},
+        DurableStore, ListPosition, NextRun, RequestFilter, RequestInfo, RequestPage, RequestQuery,
+        RequestRow, RequestState, StepRow, Stop, WriteKind,
+        store::{RecordId, StoreError, StoredResponse},
     },
     server::routing::router::service_of,
     transport::Identity,
@@ -35,6 +43,8 @@ pub(super) struct Operator {
     pub(super) may_read_texts: bool,
     /// The services of this server. Others can share its store, and its rules must not reveal their data.
     pub(super) services: Arc<BTreeSet<String>>,
+    /// The ids of its methods that have an undo.
+    pub(super) undoable: Arc<BTreeSet<u64>>,
 }
 
 impl Operator {
@@ -42,6 +52,9 @@ impl Operator {
         let limit = filter.limit.unwrap_or(PAGE_ROWS_DEFAULT);
         if !(1..=PAGE_ROWS_MAX).contains(&limit) {
             return Err(invalid(format!("the limit is {limit}, and must be from 1 to {PAGE_ROWS_MAX}")));
+        }
+        if filter.state == Some(RequestState::Finished) {
+            return Err(invalid("finished requests are not listed; show one by its id".to_owned()));
         }
         let selection = match filter.caller {
             Some(_) => self.query_with_visible_callers(scope)?,
@@ -73,7 +86,7 @@ impl Operator {
 
     pub(super) async fn change(&self, change: Change) -> Result<RequestInfo, Status> {
         let Change { scope, id, action } = change;
-        let row = self.find(scope, id).await?.ok_or_else(|| not_open(id))?;
+        let row = self.find(scope, id).await?.ok_or_else(|| not_found(id))?;
 
         // Without a rule, a local program is trusted only because it can call the methods of this server anyway.
         if self.identity.is_none() && !self.is_own(&row) {
@@ -82,8 +95,13 @@ impl Operator {
         }
 
         match (action, row.state) {
-            (Action::Cancel, RequestState::Cancelled) => self.with_details(row).await,
-            (Action::Cancel, _) => self.cancel(id, &row).await,
+            (_, RequestState::Finished) => Err(has_finished(id, &row)),
+            (Action::Cancel | Action::CancelWithoutUndo, RequestState::Cancelled) => {
+                self.with_details(row).await
+            }
+            (action @ (Action::Cancel | Action::CancelWithoutUndo), _) => {
+                self.cancel(id, &row, &action).await
+            }
             (_, RequestState::Cancelled) => {
                 Err(refused(format!("request {id} is cancelled, and cannot run again")))
             }
@@ -105,13 +123,24 @@ impl Operator {
         Ok(info)
     }
 
-    async fn cancel(&self, id: Uuid, row: &RequestRow) -> Result<RequestInfo, Status> {
-        let changed = self.store()?.cancel(row.position.record, self.name()).await;
-        self.log_change(row, "cancel", changed)?;
+    async fn cancel(&self, id: Uuid, row: &RequestRow, action: &Action) -> Result<RequestInfo, Status> {
+        // The request can be older than the undo of its method, and this worker can be older than the request.
+        let undo = match action {
+            Action::CancelWithoutUndo => Some(false),
+            _ => self.undoable.contains(&row.request.method_id).then_some(true),
+        };
+        let changed = self.store()?.cancel(row.position.record, self.name(), undo).await;
+        self.log_change(row, action.name(), changed)?;
 
-        // Only now is the list of steps final. Another operator can have been faster, and so can the handler.
-        let row = self.read_again(row).await.map_err(|status| status.with_executed(Executed::Unknown))?;
-        self.with_details(row.ok_or_else(|| has_ended(id))?).await
+        self.calls.engine.watcher.handle_change(row.position.record);
+        self.calls.engine.runner_needed.notify_one();
+
+        // Only now is the list of its own steps final. Another operator can have been faster, and so can the handler.
+        match self.read_again(row).await.map_err(|status| status.with_executed(Executed::Unknown))? {
+            Some(row) if row.state == RequestState::Finished => Err(has_finished(id, &row)),
+            Some(row) => self.with_details(row).await,
+            None => Err(has_ended(id)),
+        }
     }
 
     /// Removes an obstacle while it holds the claim of the request, so that no run starts meanwhile.
@@ -120,8 +149,14 @@ impl Operator {
 
         let changed = match held.take_steps().await {
             Ok(steps) => {
-                let request =
-                    Obstructed { key: held.request.key(), stop: &held.stop, steps, facts: &mut held.facts };
+                let phase = Phase::of(&steps, held.is_cancelled);
+                let request = Obstructed {
+                    key: held.request.key(),
+                    stop: &held.stop,
+                    steps,
+                    phase,
+                    facts: &mut held.facts,
+                };
                 request.apply(action, Uuid::new_v4())
             }
             Err(failure) => {
@@ -163,7 +198,8 @@ impl Operator {
                 return Ok(HeldRequest::new(self.calls.engine.records(), claimed));
             }
 
-            if self.read_again(row).await?.is_none_or(|row| row.state == RequestState::Cancelled) {
+            let state = self.read_again(row).await?.map(|row| row.state);
+            if matches!(state, None | Some(RequestState::Cancelled | RequestState::Finished)) {
                 return Err(has_ended(id));
             }
             if Instant::now() >= give_up_at {
@@ -264,45 +300,18 @@ impl Operator {
         Ok(conversion.map(|conversion| conversion.rows))
     }
 
-    async fn with_details(&self, mut row: RequestRow) -> Result<RequestInfo, Status> {
-        let steps = describe_steps(self.read_steps(&row).await?);
-
-        let shows_texts = self.may_read_texts && self.is_own(&row);
-        let shows_values = shows_texts && !error_text::are_hidden();
-        let for_reader = |step: StepInfo| StepInfo {
-            id: if shows_texts { step.id } else { None },
-            value: if shows_values { step.value } else { None },
-            ..step
-        };
-        let arguments = shows_values.then_some(std::mem::take(&mut row.request.arguments));
-        Ok(RequestInfo { arguments, steps: steps.into_iter().map(for_reader).collect(), ..self.to_info(row) })
+    async fn with_details(&self, row: RequestRow) -> Result<RequestInfo, Status> {
+        let (steps, shows_texts) = (self.read_steps(&row).await?, self.shows_texts(&row));
+        Ok(describe::details(row, steps, shows_texts))
     }
 
     fn to_info(&self, row: RequestRow) -> RequestInfo {
-        let shows_texts = self.may_read_texts && self.is_own(&row);
-        let RequestRow { position, request, history, run_in, state, stop, cancelled_by } = row;
-        let private = |text: Option<String>| if shows_texts { text } else { None };
-        let runs_again = matches!(state, RequestState::Waiting | RequestState::Refused);
+        let shows_texts = self.shows_texts(&row);
+        describe::summary(row, shows_texts)
+    }
 
-        RequestInfo {
-            key: key_of(position.record),
-            // With the id and guessed arguments, an anonymous caller gets the result of another one.
-            request_id: shows_texts.then_some(request.request_id),
-            caller: private(request.caller().map(str::to_owned)),
-            method: request.method,
-            state,
-            age: history.age,
-            next_run_in: if runs_again { run_in } else { None },
-            failures: history.failures,
-            crashes: history.crashes,
-            step: stop.step,
-            error: private(stop.error),
-            obstacle: stop.obstacle,
-            cancelled_by: private(cancelled_by),
-            trace: private(request.trace.map(|trace| trace.to_string())),
-            arguments: None,
-            steps: Vec::new(),
-        }
+    fn shows_texts(&self, row: &RequestRow) -> bool {
+        self.may_read_texts && self.is_own(row)
     }
 
     /// Logs a change unless it has certainly not happened, and returns whether it has.
@@ -334,45 +343,6 @@ impl Operator {
     }
 }
 
-/// An operator must also be able to cancel a request whose steps are unreadable, so that gives one step with an unknown state.
-fn describe_steps(rows: Option<Vec<StepRow>>) -> Vec<StepInfo> {
-    let Some(rows) = rows else {
-        let name = "(this release cannot read the journal)".to_owned();
-        return vec![StepInfo {
-            name,
-            id: None,
-            state: StepState::Unknown,
-            needs_new_id: false,
-            value: None,
-        }];
-    };
-
-    let describe = |row: StepRow| {
-        let call = row.call.map(|call| call.state);
-        let state = match (&row.value, call) {
-            (Some(value), _) if value.is_error => StepState::Failed,
-            (Some(_), _) | (None, Some(CallState::Answered)) => StepState::Done,
-            (None, _) if row.is_optional => StepState::Optional,
-            (None, Some(CallState::Failed)) => StepState::Failed,
-            (None, Some(CallState::Sent | CallState::Interrupted)) => StepState::Unanswered,
-            (None, None) => StepState::Started,
-        };
-
-        StepInfo {
-            name: row.name,
-            id: Some(row.id).filter(|id| !id.is_nil()),
-            state,
-            needs_new_id: row.value.is_none() && call == Some(CallState::Interrupted),
-            value: row.value.map(|value| value.json),
-        }
-    };
-    rows.into_iter().map(describe).collect()
-}
-
-fn key_of(record: RecordId) -> Uuid {
-    Uuid::from_u128(record.to_bits())
-}
-
 fn format_position(position: ListPosition) -> String {
     format!("{:x}.{:x}", position.opened_at.cast_unsigned(), position.record.to_bits())
 }
@@ -387,10 +357,17 @@ fn parse_position(text: &str) -> Result<ListPosition, Status> {
     })
 }
 
-fn not_open(id: Uuid) -> Status {
+fn not_found(id: Uuid) -> Status {
     let message = format!(
-        "request {id} is not open: it has its result, has never arrived, or belongs to another service"
+        "request {id} is not open, and not stored: it has never arrived, its result has expired, or it belongs to another service"
     );
+    Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
+}
+
+fn has_finished(id: Uuid, row: &RequestRow) -> Status {
+    let result =
+        if row.response.as_ref().is_some_and(StoredResponse::is_error) { "an error" } else { "success" };
+    let message = format!("request {id} is not open: it has finished with {result}, and was not changed");
     Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
 }
 

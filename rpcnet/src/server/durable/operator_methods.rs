@@ -41,6 +41,7 @@ struct Served {
     calls: Weak<DurableCalls>,
     rules: AccessRules,
     services: Arc<BTreeSet<String>>,
+    undoable: Arc<BTreeSet<u64>>,
 }
 
 struct OperatorHandler {
@@ -63,7 +64,11 @@ impl OperatorMethods {
     }
 
     pub(crate) fn start(&self, calls: &Arc<DurableCalls>, router: &Router) {
+        let undoable =
+            router.durable_routes().filter(|route| route.method.is_some_and(|method| method.descriptor.undo));
+
         self.0.get_or_init(|| Served {
+            undoable: Arc::new(undoable.map(|route| route.id.to_bits()).collect()),
             calls: Arc::downgrade(calls),
             rules: router.access_rules().clone(),
             services: Arc::new(router.service_names()),
@@ -73,7 +78,7 @@ impl OperatorMethods {
 
 impl OperatorHandler {
     fn authorize(&self, call: &Context) -> Result<Operator, Status> {
-        let Served { calls, rules, services } = self.methods.0.get().ok_or_else(draining_error)?;
+        let Served { calls, rules, services, undoable } = self.methods.0.get().ok_or_else(draining_error)?;
         let is_direct = call.metadata().get(OPERATOR_METADATA).is_some();
 
         if self.changes && !(is_direct && rules.names_caller(CHANGE_METHOD, call)) {
@@ -83,6 +88,7 @@ impl OperatorHandler {
             calls: calls.upgrade().ok_or_else(draining_error)?,
             identity: call.identity().cloned(),
             services: Arc::clone(services),
+            undoable: Arc::clone(undoable),
             may_read_texts: is_direct && rules.may_read_error_texts(READ_METHOD, call),
         })
     }

@@ -2,6 +2,7 @@
 
 use uuid::Uuid;
 
+use super::steps::Phase;
 use crate::{
     client::requests::Action,
     idempotency::{CallState, Obstacle, RequestFacts, RequestKey, StepRow, Stop},
@@ -12,6 +13,7 @@ pub(super) struct Obstructed<'a> {
     pub(super) key: RequestKey<'a>,
     pub(super) stop: &'a Stop,
     pub(super) steps: Vec<StepRow>,
+    pub(super) phase: Phase,
     pub(super) facts: &'a mut RequestFacts,
 }
 
@@ -23,7 +25,7 @@ impl Obstructed<'_> {
             Action::Allow { step, with_new_id: true } => self.renew_id(step, new_id).map(Some),
             Action::Skip { step } => self.skip(step).map(Some),
             Action::AcceptDroppedField => self.accept_dropped_field(),
-            Action::Retry | Action::Cancel => Ok(None),
+            Action::Retry | Action::Cancel | Action::CancelWithoutUndo => Ok(None),
         }
     }
 
@@ -40,14 +42,14 @@ impl Obstructed<'_> {
                  and allow the step with a new id (`--new-id`)"
             ));
         }
-        Ok(StepRow { in_doubt_since: None, call: None, earlier_calls: None, ..row })
+        Ok(StepRow { in_doubt_since: None, call: None, earlier_calls: None, has_no_effect: true, ..row })
     }
 
     fn allow_out_of_order(&mut self, name: &str) -> Result<StepRow, String> {
-        let row = match self.steps.iter().position(|row| row.name == name) {
+        let row = match self.steps.iter().position(|row| self.phase.owns(row) && row.name == name) {
             Some(index) => self.steps.swap_remove(index),
             None => {
-                let new = StepRow::new(self.steps.len() as u32, name.to_owned(), self.key.step_id(name));
+                let new = self.phase.new_row(self.key, self.steps.len(), name);
                 StepRow { is_optional: true, in_doubt_since: self.facts.gap_since, ..new }
             }
         };
@@ -61,7 +63,8 @@ impl Obstructed<'_> {
     /// Without a refusal or a recorded error, the first call can still take effect beside the new one.
     fn renew_id(&mut self, name: &str, id: Uuid) -> Result<StepRow, String> {
         let has_record = |row: &&StepRow| {
-            row.value.is_none()
+            self.phase.owns(row)
+                && row.value.is_none()
                 && row
                     .call
                     .is_some_and(|call| matches!(call.state, CallState::Failed | CallState::Interrupted))
@@ -71,11 +74,13 @@ impl Obstructed<'_> {
             Some(row) => row.clone(),
             None => self.refused_step(name, &[Obstacle::Refused])?,
         };
-        Ok(StepRow { waits_for: row.waits_for, ..StepRow::new(row.number, name.to_owned(), id) })
+        let new = self.phase.new_row(self.key, row.number as usize, name);
+        Ok(StepRow { id, waits_for: row.waits_for, has_no_effect: true, ..new })
     }
 
     fn skip(&mut self, name: &str) -> Result<StepRow, String> {
-        if !matches!(self.stop.obstacle, Some(Obstacle::NewStep | Obstacle::UnreachedStep)) {
+        let is_unreached = matches!(self.stop.obstacle, Some(Obstacle::NewStep | Obstacle::UnreachedStep));
+        if !is_unreached && !self.phase.is_settling() {
             return Err(
                 "its last run has not stopped because of an unreached step, so it needs no permission"
                     .to_owned(),
@@ -129,7 +134,8 @@ impl Obstructed<'_> {
     }
 
     fn take(&mut self, name: &str) -> Result<StepRow, String> {
-        let index = self.steps.iter().position(|row| is_shown_as(&row.name, name));
+        // A step of the undo can have the name of an earlier one.
+        let index = self.steps.iter().rposition(|row| is_shown_as(&row.name, name));
         index
             .map(|index| self.steps.swap_remove(index))
             .ok_or_else(|| format!("it has not begun a step {name:?}"))
@@ -157,7 +163,7 @@ mod tests {
         let stop = Stop { step: Some("fee".to_owned()), error: None, obstacle: Some(Obstacle::NewStep) };
         let allow = |steps| {
             let action = Action::Allow { step: "fee".to_owned(), with_new_id: false };
-            Obstructed { key, stop: &stop, steps, facts: &mut RequestFacts::default() }
+            Obstructed { key, stop: &stop, steps, phase: Phase::Forward, facts: &mut RequestFacts::default() }
                 .apply(&action, Uuid::nil())
         };
 

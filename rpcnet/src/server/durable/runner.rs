@@ -20,7 +20,7 @@ use super::{
     steps::unreadable,
 };
 use crate::{
-    base::{lasting::LastingFault, task},
+    base::{Status, lasting::LastingFault, task},
     call::{Context, DrainNotice, PeerInfo},
     codec::Codecs,
     descriptor::MethodLayout,
@@ -180,7 +180,7 @@ impl Runner {
                     (Arc::clone(&calls.engine), Arc::clone(&lane.route), lane.method);
                 let running = calls.detached.start(&lane.route, request, |request| async move {
                     resume(&engine, &route, method, request, claimed, start).await;
-                    Err(report::incomplete(report::Outlook::Retried, "its run has no caller"))
+                    Err(has_no_caller())
                 });
 
                 task::spawn_in(runs, async move {
@@ -222,6 +222,33 @@ impl Runner {
         }
         while self.runs.try_join_next().is_some() {}
     }
+}
+
+/// Runs a request that the `start` in `call` has just stored. The run takes over its permit and its memory, and has no caller.
+pub(super) fn run_started(
+    calls: &DurableCalls,
+    route: &Arc<Route>,
+    call: ReceivedRequest,
+    held: HeldRequest,
+    origin: Origin,
+) {
+    let Some(method) = route.durable_method() else { return };
+    let mut request = receive(method, &held.request, call.context.drain_notice().cloned());
+    request.permits = CallPermits { _connection: None, ..call.permits };
+
+    let origin = if origin == Origin::NewRequest { Origin::Start } else { Origin::Runner };
+    let (engine, run_route) = (Arc::clone(&calls.engine), Arc::clone(route));
+    let running = calls.detached.start(route, request, |request| async move {
+        execute(&engine, &run_route, request, held, origin).await;
+        Err(has_no_caller())
+    });
+
+    // A call whose response is dropped would count as abandoned.
+    task::spawn(running);
+}
+
+fn has_no_caller() -> Status {
+    report::incomplete(report::Outlook::Retried, "its run has no caller")
 }
 
 /// Runs an open request once. Its end is in the store and in the log, because it has no caller.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use tokio::sync::Notify;
 
-use super::{memory::DevelopmentStore, report::WarnedCalls};
+use super::{memory::DevelopmentStore, report::WarnedCalls, watch::Watcher};
 use crate::{
     idempotency::{
         CacheLimits, ClaimedRequest, Demand, DurableStore, Records,
@@ -31,6 +31,7 @@ pub(crate) struct DurableCalls {
 pub(super) struct Engine {
     pub(super) keyed: Arc<KeyedCalls>,
     pub(super) warned_calls: WarnedCalls,
+    pub(super) watcher: Arc<Watcher>,
     /// Wakes the runner before its next poll.
     pub(super) runner_needed: Notify,
 }
@@ -65,7 +66,9 @@ impl DurableCalls {
         detached: Arc<DetachedCalls>,
         host: Option<Arc<dyn DurableHost>>,
     ) -> Self {
-        let engine = Engine { keyed, warned_calls: WarnedCalls::default(), runner_needed: Notify::new() };
+        let watcher = Watcher::new(Arc::clone(&keyed.cache.records));
+        let engine =
+            Engine { keyed, watcher, warned_calls: WarnedCalls::default(), runner_needed: Notify::new() };
         Self { engine: Arc::new(engine), detached, host }
     }
 

@@ -4,27 +4,21 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
     report::{self, Outlook},
     state::Engine,
+    watch::Pace,
 };
 use crate::{
     base::{Executed, Status, time::saturating_add},
     call::{CallOptions, Context},
-    idempotency::{
-        FoundRequest, FoundState, RequestKey, Stop, now, statuses,
-        store::{ClaimResult, StoredResponse},
-    },
+    idempotency::{FoundRequest, FoundState, RequestKey, Stop, now, statuses, store::StoredResponse},
 };
 
 /// The time before its deadline at which a call stops waiting. Its error must reach the client in time.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(250);
-
-/// The pauses between two looks at the request, which double.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The cause of the status with which a call learns that it must wait for the runs of its request.
 #[derive(Debug, thiserror::Error)]
@@ -47,19 +41,22 @@ pub(super) async fn wait_for_result(
     key: RequestKey<'_>,
     context: &Context,
 ) -> Result<StoredResponse, Status> {
-    let time_left = context.time_remaining().unwrap_or(CallOptions::TIMEOUT_DEFAULT);
-    let deadline = Instant::from(saturating_add(now(), time_left.saturating_sub(DEADLINE_MARGIN)));
-    let (mut first_failures, mut pause) = (None, PAUSE_MIN);
+    let record = engine.records().secret().record_id(key);
+    let look = async |pace| {
+        engine.watcher.look(record, pace).await.map_err(|error| error.with_executed(Executed::Unknown))
+    };
+
+    let deadline = give_up_time(context, CallOptions::TIMEOUT_DEFAULT);
+    let (mut first_failures, mut found) = (None, look(Pace::Now).await?);
 
     loop {
-        let found = find(engine, key, false).await?;
         let (is_running, run_in, failures, stop) = match found.map(|found| (found.is_running, found.state)) {
-            Some((is_running, FoundState::Open { run_in, failures, stop })) => {
+            Some((is_running, FoundState::Open { run_in, failures, stop, .. })) => {
                 (is_running, run_in, failures, stop)
             }
             Some((_, FoundState::Responded(Some(response)))) => return Ok(response),
             Some((_, FoundState::Responded(None))) => {
-                return statuses::without_running(ClaimResult::ResponseDiscarded, key.request_id, None);
+                return Err(statuses::already_completed(key.request_id));
             }
             // A crash of the database has lost the request before its first step.
             _ => return Err(statuses::commit_unresolved(key.request_id)),
@@ -67,19 +64,27 @@ pub(super) async fn wait_for_result(
 
         let has_failed_again = failures > *first_failures.get_or_insert(failures);
         let wait = match run_in {
-            _ if is_running => Some(pause),
-            Some(run_in) if !has_failed_again => Some(run_in.max(pause)),
+            _ if is_running => Some(Duration::ZERO),
+            Some(run_in) if !has_failed_again => Some(run_in),
             _ => None,
         };
 
         let drain_end = context.drain_notice().and_then(|notice| *notice.grace.borrow());
         let give_up_at = drain_end.map_or(deadline, |grace| deadline.min(grace.returns_at));
+        let gave_up = || still_open(run_in.is_none(), &stop, context);
+
         match wait.map(|wait| Instant::from(saturating_add(now(), wait))) {
-            Some(next_look) if next_look < give_up_at => sleep_until(next_look).await,
-            _ => return Err(still_open(run_in.is_none(), &stop, context)),
+            Some(next_run) if next_run < give_up_at => sleep_until(next_run).await,
+            _ => return Err(gave_up()),
         }
-        pause = (pause * 2).min(PAUSE_MAX);
+        found = timeout_at(give_up_at, look(Pace::AfterPause)).await.map_err(|_| gave_up())??;
     }
+}
+
+/// Returns the time at which a call stops waiting. One without a deadline waits for `default`.
+pub(super) fn give_up_time(context: &Context, default: Duration) -> Instant {
+    let wait = context.time_remaining().map_or(default, |left| left.saturating_sub(DEADLINE_MARGIN));
+    Instant::from(saturating_add(now(), wait))
 }
 
 pub(super) async fn find(

@@ -105,6 +105,15 @@ impl KeyedCalls {
         action
     }
 
+    /// Returns the note that sends a call without a record to the server that has got its request id.
+    pub(crate) fn check_not_moved(&self, key: RequestKey<'_>, context: &Context) -> Result<(), Status> {
+        let Some(turn) = turn_of(context) else { return Ok(()) };
+        self.check_absence();
+
+        let note = self.cache.handovers.blocking_note(Instant::now().into_std(), key, turn);
+        note.map_or(Ok(()), |note| Err(note.into()))
+    }
+
     /// Returns true also if the store cannot be read, so that the claim reports the error.
     pub(super) async fn may_be_in_store(
         &self,

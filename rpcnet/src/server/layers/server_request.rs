@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     base::{Code, Executed, Reason, Status, align_start, time::saturating_add},
-    call::{Context, ExecutionTracker, Response},
+    call::{Context, ExecutionTracker, Response, Verb},
     codec::Codec,
     descriptor::{CallKind, MethodDescriptor},
     server::routing::{
@@ -82,7 +82,7 @@ impl ServerRequest {
     }
 
     /// Returns the full name of the method: `Orders/count`, or the name of an untyped handler. If the client called the method by
-    /// an alias, this is still the current name. The registry feed of an `App` has the name `rpcnet/members`, whose data it returns.
+    /// an alias, this is still the current name, and so it is for the `start` of a durable method. The registry feed of an `App` has the name `rpcnet/members`, whose data it returns.
     pub fn method(&self) -> &str {
         self.route.name_in_layers.unwrap_or(&self.route.name)
     }
@@ -106,12 +106,13 @@ impl ServerRequest {
         &self.request.context
     }
 
-    /// Returns whether this is a query: a cluster client asks for the record of a keyed call that it will send to another worker.
+    /// Returns whether this is a query: a cluster client asks for the record of a keyed call that it will send to another worker, or
+    /// a client asks for the [status](crate::DurableCalls::status) of a durable request. The latter lacks the arguments of the method.
     ///
     /// A query never runs the method. Authenticate it like a call, but do not count it or use up its nonce. The layers of
     /// [`ServerBuilder::layer_once`](crate::ServerBuilder::layer_once) get no queries.
     pub fn is_query(&self) -> bool {
-        self.pass == Pass::Query
+        self.pass == Pass::Query || self.route.verb(self.context().head().method) == Some(Verb::Status)
     }
 
     /// Sets the identity of the caller, after a layer has authenticated it, for example by a token. Replaces the identity that the
@@ -176,7 +177,8 @@ impl ServerRequest {
 
     fn convert_payload(&self) -> Box<Result<Bytes, Status>> {
         let ReceivedRequest { context, payload, .. } = &self.request;
-        if let Some(trail) = self.trail.as_ref().filter(|_| self.is_query() && payload == Codec::JSON_PREFIX)
+        if let Some(trail) =
+            self.trail.as_ref().filter(|_| self.pass == Pass::Query && payload == Codec::JSON_PREFIX)
         {
             trail.marks().lacks_arguments = true;
             return Box::new(Err(omitted_arguments_error()));

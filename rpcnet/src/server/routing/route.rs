@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     base::{MethodId, Status, error_kinds::ErrorKinds},
-    call::MethodName,
-    descriptor::{Idempotency, MethodLayout},
+    call::{MethodName, Verb},
+    descriptor::{Idempotency, MethodDescriptor, MethodLayout},
     telemetry::errors::{MethodErrors, is_protocol_method},
     transport::Identity,
 };
@@ -40,6 +40,8 @@ pub(crate) struct Route {
     pub(crate) method: Option<&'static MethodLayout>,
     pub(crate) handler: Arc<dyn Handler>,
     pub(crate) errors: Arc<MethodErrors>,
+    /// The `start` and the `status` of a durable method, also under its aliases. Only their metrics differ from those of the method.
+    verbs: Vec<(MethodId, Verb, Arc<MethodErrors>)>,
     /// Set when the server starts to serve, unless the calls of the method never wait.
     pub(crate) admission_index: OnceLock<usize>,
     /// Set when the server starts to serve.
@@ -53,14 +55,18 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Returns the route of a typed method, and its ids: one for the current name and one for each alias.
+    /// Returns the route of a typed method, and its ids: those of the current name, of each alias, and of their verbs.
     pub(super) fn typed(
         (layout, handler): (&'static MethodLayout, Arc<dyn Handler>),
     ) -> (Vec<MethodId>, Arc<Self>) {
         let method = layout.descriptor;
         let aliases = method.aliases.iter().map(|path| MethodId::from_name(path));
         let id = aliases.clone().next().unwrap_or(method.id);
+        let verbs = if method.durable { verbs_of(method) } else { Vec::new() };
+        let ids = std::iter::once(method.id).chain(aliases).chain(verbs.iter().map(|(id, ..)| *id)).collect();
+
         let route = Self {
+            verbs,
             idempotency: method.idempotency,
             no_cancel: method.no_cancel,
             is_unmarked_write: method.idempotency == Idempotency::AtMostOnce
@@ -72,7 +78,7 @@ impl Route {
             method: Some(layout),
             ..Self::untyped(MethodName::Static(method.path), id, handler)
         };
-        (std::iter::once(method.id).chain(aliases).collect(), Arc::new(route))
+        (ids, Arc::new(route))
     }
 
     pub(super) fn untyped(name: MethodName, id: MethodId, handler: Arc<dyn Handler>) -> Self {
@@ -88,6 +94,7 @@ impl Route {
             streaming: false,
             method: None,
             handler,
+            verbs: Vec::new(),
             admission_index: OnceLock::new(),
             access: OnceLock::new(),
             denied_calls: AtomicU64::new(0),
@@ -100,6 +107,18 @@ impl Route {
     #[inline]
     pub(crate) fn durable_method(&self) -> Option<&'static MethodLayout> {
         self.method.filter(|method| method.descriptor.durable)
+    }
+
+    /// Returns the verb of a call that has reached this method under the id `called`.
+    #[inline]
+    pub(crate) fn verb(&self, called: MethodId) -> Option<Verb> {
+        self.verbs.iter().find(|(id, ..)| *id == called).map(|(_, verb, _)| *verb)
+    }
+
+    /// Returns the name and the errors under which such a call counts.
+    #[inline]
+    pub(crate) fn errors_of(&self, called: MethodId) -> &Arc<MethodErrors> {
+        self.verbs.iter().find(|(id, ..)| *id == called).map_or(&self.errors, |(.., errors)| errors)
     }
 
     /// Returns whether this is one of RpcNet's own methods.
@@ -138,4 +157,16 @@ impl Route {
             access::log_denied_call(allowed, caller, &self.name, count, due.suppressed);
         }
     }
+}
+
+fn verbs_of(method: &MethodDescriptor) -> Vec<(MethodId, Verb, Arc<MethodErrors>)> {
+    let mut verbs = Vec::new();
+
+    for verb in Verb::ALL {
+        let errors = Arc::new(MethodErrors::new(MethodName::Owned(verb.path(method.path).into())));
+        for name in std::iter::once(&method.path).chain(method.aliases) {
+            verbs.push((MethodId::from_name(&verb.path(name)), verb, Arc::clone(&errors)));
+        }
+    }
+    verbs
 }

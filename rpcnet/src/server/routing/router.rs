@@ -172,7 +172,7 @@ impl Router {
 
     pub(crate) fn pass_worker_to_routes(&self) {
         let Some(worker) = &self.worker else { return };
-        self.methods.values().for_each(|route| _ = route.errors.worker.set(worker.clone()));
+        self.errors().for_each(|errors| _ = errors.worker.set(worker.clone()));
     }
 
     fn check_unique(&self, id: MethodId, name: &str) -> Result<(), DuplicateMethod> {
@@ -182,15 +182,20 @@ impl Router {
         }
     }
 
-    /// Returns each method once for its name, and once for each alias.
+    /// Returns each method once for each of its ids.
     pub(crate) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.methods.values()
     }
 
+    /// Returns the errors of each method and verb, once for each of its ids.
+    pub(crate) fn errors(&self) -> impl Iterator<Item = &Arc<MethodErrors>> {
+        self.methods.iter().map(|(id, route)| route.errors_of(*id))
+    }
+
     /// See [`MethodErrors::log_last_counts`].
     pub(crate) fn log_last_counts(&self, has_stopped: bool) {
-        for route in self.routes() {
-            route.errors.log_last_counts(has_stopped);
+        for errors in self.errors() {
+            errors.log_last_counts(has_stopped);
         }
     }
 

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Payload, Reason, ResponseKind, Status},
-    call::{Context, Response},
+    call::{Context, KeyedExecution, Response},
     codec::{CodecError, Codecs, DecodedBytes},
     descriptor::{MethodLayout, ServiceDescriptor},
     method::{Encoded, Marshaller, Method},
@@ -71,6 +71,24 @@ impl Routes {
     {
         let service = Arc::clone(service);
         self.methods.push((method.layout, Arc::new(AsyncHandler { method, service, run })));
+        self
+    }
+
+    /// Adds the undo of the last method, which has the same arguments.
+    #[must_use]
+    pub fn undo<S, A, T, E, F, Fut>(mut self, method: Method<A, T, E>, service: &Arc<S>, run: F) -> Self
+    where
+        S: Send + Sync + 'static,
+        A: 'static,
+        T: 'static,
+        E: 'static,
+        F: Fn(Arc<S>, Context, A) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), E>> + Send + 'static,
+    {
+        let (layout, first) = self.methods.pop().expect("the generated code has added the method");
+        let undo = AsyncHandler { method, service: Arc::clone(service), run };
+
+        self.methods.push((layout, Arc::new(HandlerWithUndo { first, undo })));
         self
     }
 
@@ -140,6 +158,39 @@ where
         let (method, codecs) = (self.method, request.response_codecs);
         let future = Box::pin((self.run)(Arc::clone(&self.service), request.context.clone(), arguments));
         Box::pin(async move { encode_response(codecs, method, future.await) })
+    }
+}
+
+struct HandlerWithUndo<S, A, T, E, F> {
+    first: Arc<dyn Handler>,
+    undo: AsyncHandler<S, A, T, E, F>,
+}
+
+impl<S, A, T, E, F, Fut> Handler for HandlerWithUndo<S, A, T, E, F>
+where
+    S: Send + Sync + 'static,
+    A: 'static,
+    T: 'static,
+    E: 'static,
+    F: Fn(Arc<S>, Context, A) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<(), E>> + Send + 'static,
+{
+    fn handle(&self, request: &mut ReceivedRequest) -> Result<HandlerFuture, Status> {
+        if !request.context.running_request().is_some_and(KeyedExecution::is_undo) {
+            return self.first.handle(request);
+        }
+
+        let (method, codecs) = (self.undo.method, request.response_codecs);
+        let arguments = decode_arguments(method.layout, method.arguments, request)?;
+        let undo =
+            Box::pin((self.undo.run)(Arc::clone(&self.undo.service), request.context.clone(), arguments));
+
+        Ok(Box::pin(async move {
+            match undo.await {
+                Ok(()) => Ok(Response::new(ResponseKind::Ok, Vec::new())),
+                Err(error) => encode_response(codecs, method, Err(error)),
+            }
+        }))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The durable part of each store whose content is in memory.
 
+use std::collections::BTreeMap;
+
 use super::records::MemoryRecords;
 use crate::idempotency::{
     ClaimedRequest, Demand, DurableRequest, DurableStore, EarlierJournal, FoundRequest, OpenSummary, Opened,
@@ -29,6 +31,7 @@ impl<S: MemoryAccess> DurableStore for S {
         claim: &'a Claim,
         request: &'a DurableRequest,
         adopts: Option<u64>,
+        _flushes: bool,
     ) -> StoreFuture<'a, Opened> {
         let may_be_in_other_store = self.may_be_in_other_store(claim);
         let opened = self.run(move |records| Ok(records.open(claim, request, adopts, may_be_in_other_store)));
@@ -38,6 +41,10 @@ impl<S: MemoryAccess> DurableStore for S {
 
     fn find(&self, record: RecordId, _: bool) -> StoreFuture<'_, Option<FoundRequest>> {
         self.run(move |records| Ok(records.find_request(record)))
+    }
+
+    fn find_all<'a>(&'a self, ids: &'a [RecordId]) -> StoreFuture<'a, BTreeMap<RecordId, FoundRequest>> {
+        self.run(|records| Ok(ids.iter().filter_map(|id| Some((*id, records.find_request(*id)?))).collect()))
     }
 
     fn take_due<'a>(
@@ -87,7 +94,12 @@ impl<S: MemoryAccess> DurableStore for S {
         self.run(move |records| Ok(records.requests.make_due(record)))
     }
 
-    fn cancel<'a>(&'a self, record: RecordId, operator: &'a str) -> StoreFuture<'a, bool> {
-        self.run(move |records| Ok(records.cancel(record, operator)))
+    fn cancel<'a>(
+        &'a self,
+        record: RecordId,
+        operator: &'a str,
+        undo: Option<bool>,
+    ) -> StoreFuture<'a, bool> {
+        self.run(move |records| Ok(records.cancel(record, operator, undo)))
     }
 }

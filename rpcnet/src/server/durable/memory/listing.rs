@@ -5,13 +5,21 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use tokio::time::Instant;
 
 use super::requests::Row;
-use crate::idempotency::{OVERDUE_AFTER, Obstacle, OpenSummary, RequestQuery, RequestRow, RequestState};
+use crate::idempotency::{
+    OVERDUE_AFTER, Obstacle, OpenSummary, RequestQuery, RequestRow, RequestState, store::StoredResponse,
+};
 
 /// Returns a request for a list, if it matches.
-pub(super) fn select(query: &RequestQuery, now: Instant, row: &Row, has_claim: bool) -> Option<RequestRow> {
+pub(super) fn select(
+    query: &RequestQuery,
+    now: Instant,
+    row: &Row,
+    has_claim: bool,
+    response: Option<&StoredResponse>,
+) -> Option<RequestRow> {
     let state = match row.run_at {
-        _ if row.cancelled_by.is_some() => RequestState::Cancelled,
-        _ if row.has_ended => return None,
+        _ if row.has_ended && row.cancelled_by.is_some() => RequestState::Cancelled,
+        _ if row.has_ended => RequestState::Finished,
         None => RequestState::Held,
         Some(_) if is_refused(row) => RequestState::Refused,
         Some(_) if has_claim => RequestState::Running,
@@ -26,6 +34,8 @@ pub(super) fn select(query: &RequestQuery, now: Instant, row: &Row, has_claim: b
         state,
         stop: row.stop.clone(),
         cancelled_by: row.cancelled_by.clone(),
+        last_step: row.last_step(),
+        response: if state == RequestState::Finished { response.cloned() } else { None },
     })
 }
 

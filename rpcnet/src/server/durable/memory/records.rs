@@ -10,7 +10,8 @@ use super::{
 };
 use crate::idempotency::{
     CacheLimits, ClaimedRequest, DURABLE_RESULT_KEPT_MIN, Demand, DurableRequest, FoundRequest, FoundState,
-    OpenSummary, Opened, RequestFacts, RequestQuery, RequestRow, StepRow, StepWrite, WriteKind, Written,
+    OpenSummary, Opened, RequestFacts, RequestQuery, RequestRow, RunHistory, StepRow, StepWrite, Stop,
+    WriteKind, Written,
     store::{Claim, ClaimResult, RecordId, RecordState, RequestOutcome, StoreError, StoredResponse},
 };
 
@@ -204,7 +205,11 @@ impl MemoryRecords {
 
         let state = match (&record.response, row) {
             (Some(response), _) => FoundState::Responded(Some(response.clone())),
+            (None, Some(row)) if row.cancelled_by.is_some() => {
+                FoundState::Responded(Some(StoredResponse::cancellation()))
+            }
             (None, Some(row)) => FoundState::Open {
+                last_step: row.last_step(),
                 run_in: row.run_in(now),
                 failures: row.history.failures,
                 stop: row.stop.clone(),
@@ -269,6 +274,7 @@ impl MemoryRecords {
                 history: row.history_at(now),
                 stop: row.stop.clone(),
                 has_crashed,
+                is_cancelled: row.cancelled_by.is_some(),
                 facts: row.facts,
                 steps: Some(row.steps.clone()),
             }
@@ -333,7 +339,7 @@ impl MemoryRecords {
         let select = |row: &Row| {
             let record = &self.records[&row.position.record];
             if record.is_kept(self.window) {
-                listing::select(query, now, row, record.has_claim(now))
+                listing::select(query, now, row, record.has_claim(now), record.response.as_ref())
             } else {
                 None
             }
@@ -341,15 +347,30 @@ impl MemoryRecords {
         candidates.filter_map(select).take(query.limit).collect()
     }
 
-    pub(super) fn cancel(&mut self, id: RecordId, operator: &str) -> bool {
-        let (true, Some(record)) = (self.requests.is_open(id), self.records.get_mut(&id)) else {
+    pub(super) fn cancel(&mut self, id: RecordId, operator: &str, undo: Option<bool>) -> bool {
+        let (Some(row), Some(record)) = (self.requests.get(id), self.records.get_mut(&id)) else {
             return false;
         };
+        let has_undo = undo.unwrap_or(row.request.has_undo);
+        if row.has_ended || has_undo && row.cancelled_by.is_some() {
+            return false;
+        }
+
+        let now = Instant::now();
+        let run_at = if record.is_running { record.ends_at.clamp(now, now + Self::LEASE) } else { now };
         self.last_fence += 1;
         record.fence = self.last_fence;
 
-        self.requests.update(id, |row| row.cancelled_by = Some(operator.to_owned()));
-        self.finish(id, self.last_fence, &RequestOutcome::Responded(StoredResponse::cancellation())).is_ok()
+        self.requests.update(id, |row| {
+            (row.cancelled_by, row.request.has_undo) = (Some(operator.to_owned()), has_undo);
+            if has_undo {
+                (row.run_at, row.history, row.stop) = (Some(run_at), RunHistory::default(), Stop::default());
+            }
+        });
+
+        let cancellation = RequestOutcome::Responded(StoredResponse::cancellation());
+        self.finish(id, self.last_fence, if has_undo { &RequestOutcome::Unknown } else { &cancellation })
+            .is_ok()
     }
 
     /// Returns the size of the responses, the arguments and the steps. It reads all records.

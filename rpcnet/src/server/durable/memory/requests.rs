@@ -24,6 +24,7 @@ pub(super) struct Requests {
     lanes: BTreeMap<LaneKey, BTreeSet<(Instant, RecordId)>>,
     /// The open and the cancelled requests.
     listed: BTreeSet<ListPosition>,
+    /// Also by the id of the HTTP key.
     by_request_id: BTreeSet<(Uuid, RecordId)>,
 }
 
@@ -45,12 +46,20 @@ pub(super) struct Row {
 }
 
 impl Row {
+    fn known_ids(&self) -> impl Iterator<Item = Uuid> + use<> {
+        std::iter::once(self.request.request_id).chain(self.request.http_key)
+    }
+
     fn lane(&self) -> LaneKey {
         (self.request.cluster.clone(), self.request.method_id, self.history.lane)
     }
 
     pub(super) fn history_at(&self, now: Instant) -> RunHistory {
         RunHistory { age: now - self.opened_at, ..self.history }
+    }
+
+    pub(super) fn last_step(&self) -> Option<String> {
+        self.steps.iter().rfind(|step| !step.is_optional).map(|step| step.name.clone())
     }
 
     pub(super) fn run_in(&self, now: Instant) -> Option<Duration> {
@@ -145,7 +154,7 @@ impl Requests {
             self.listed.insert(row.position);
         }
 
-        self.by_request_id.insert((row.request.request_id, id));
+        self.by_request_id.extend(row.known_ids().map(|known| (known, id)));
         self.rows.insert(id, row);
     }
 
@@ -156,7 +165,9 @@ impl Requests {
         }
 
         self.listed.remove(&row.position);
-        self.by_request_id.remove(&(row.request.request_id, id));
+        for known in row.known_ids() {
+            self.by_request_id.remove(&(known, id));
+        }
         Some(row)
     }
 }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{
     failure::{Failure, Severity, unreadable},
     open_step::{OpenStep, StepEnd},
-    progress::Reached,
+    progress::{Reached, StoredStep},
     run::{Run, Urgency},
     step_error::StepError,
 };
@@ -27,12 +27,6 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5 * 60);
 enum Entered {
     Stored(StoredStep),
     Started(OpenStep),
-}
-
-/// The value of a step. The first run decodes it too, so that all runs get the same one.
-struct StoredStep {
-    value: StepValue,
-    unknown_fields: UnknownFields,
 }
 
 impl Context {
@@ -216,28 +210,24 @@ impl Context {
             Entered::Started(step) => step,
         };
 
-        let result = {
-            let mut future = pin!(async { run(step.id()).await });
-            tokio::select! {
-                biased;
-                result = poll_fn(|cx| step.enter(self, || future.as_mut().poll(cx))) => Ok(result),
-                failure = self.interruption(name, timeout) => Err(failure),
-                never = step.run().show_activity() => match never {},
-            }
-        };
-
-        let encoded = match result {
-            Ok(Ok(value)) => encode(&value, false),
-            Ok(Err(error)) => match step.has_decided_error().then(|| encode_error(&error)).flatten() {
-                Some(encoded) => encoded,
-                None => {
-                    step.end(StepEnd::Error(error_text::of_program(format_args!("{error:#}"))))?;
-                    return Err(StepError::Failed(error));
+        // The value and the error need not be `Send`, so they must end before the next wait.
+        {
+            let result = {
+                let mut future = pin!(async { run(step.id()).await });
+                tokio::select! {
+                    biased;
+                    result = poll_fn(|cx| step.enter(self, || future.as_mut().poll(cx))) => Ok(result),
+                    failure = self.interruption(name, timeout) => Err(failure),
+                    never = step.run().show_activity() => match never {},
                 }
-            },
-            Err(failure) => return Err(stop(&step, failure).into()),
-        };
-        Ok(store(&step, name, encoded)?)
+            };
+
+            let ended = end_step(&step, name, result, encode_error);
+            if !step.run().progress.lock().has_reached_all_doubts() {
+                return ended;
+            }
+        }
+        Err(step.run().halt(name).await.into())
     }
 
     async fn enter_step(&self, name: &str) -> Result<Entered, Status> {
@@ -248,14 +238,15 @@ impl Context {
         }
 
         let reached = run.update(|progress| progress.reach(name))?;
-        if let Reached::Stored { value, accepts_dropped_fields, end } = reached {
+        if let Reached::Stored { stored, end } = reached {
             if let Some(end) = end {
                 run.wait_as_in_first_run(end, name).await;
             }
-
-            let unknown_fields =
-                if accepts_dropped_fields { UnknownFields::Ignore } else { UnknownFields::Reject };
-            return Ok(Entered::Stored(StoredStep { value, unknown_fields }));
+            run.halt_after_last_doubt(name).await?;
+            return Ok(Entered::Stored(stored));
+        }
+        if let Reached::Cancelled = reached {
+            return Err(run.halt(name).await);
         }
 
         let step = OpenStep::new(run, run.start(self, name, &reached).await?);
@@ -297,7 +288,7 @@ impl Context {
         Failure::of_step(Severity::Transient, name, &problem)
     }
 
-    fn decode_value<T: Serialize + DeserializeOwned + 'static>(
+    pub(super) fn decode_value<T: Serialize + DeserializeOwned + 'static>(
         &self,
         name: &str,
         stored: &StoredStep,
@@ -306,12 +297,33 @@ impl Context {
         decoded.map_err(|error| self.fail_run(unreadable(Some(name), &error)))
     }
 
-    fn fail_run(&self, failure: Failure) -> Status {
+    pub(super) fn fail_run(&self, failure: Failure) -> Status {
         match Run::of_handler(self) {
             Some(run) => run.fail(failure),
             None => failure.to_status(),
         }
     }
+}
+
+/// Ends a step with the result of its function.
+fn end_step<T: Serialize, E: Display>(
+    step: &OpenStep,
+    name: &str,
+    result: Result<Result<T, E>, Failure>,
+    encode_error: impl FnOnce(&E) -> Option<Result<StepValue, CodecError>>,
+) -> Result<StoredStep, StepError<E>> {
+    let encoded = match result {
+        Ok(Ok(value)) => encode(&value, false),
+        Ok(Err(error)) => match step.has_decided_error().then(|| encode_error(&error)).flatten() {
+            Some(encoded) => encoded,
+            None => {
+                step.end(StepEnd::Error(error_text::of_program(format_args!("{error:#}"))))?;
+                return Err(StepError::Failed(error));
+            }
+        },
+        Err(failure) => return Err(stop(step, failure).into()),
+    };
+    Ok(store(step, name, encoded)?)
 }
 
 fn encode(value: &impl Serialize, is_error: bool) -> Result<StepValue, CodecError> {

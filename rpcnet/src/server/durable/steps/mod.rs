@@ -2,24 +2,27 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `context`, `step_error` | the methods that a handler calls |
+//! | `context`, `undo`, `step_error` | the methods that a handler and an undo call |
 //! | `open_step` | one running step, and its calls |
 //! | `run` | the state that a handler shares with the writer of its steps |
-//! | `progress`, `failure` | the rules of one run, without I/O |
+//! | `progress`, `phase`, `failure` | the rules of one run, without I/O |
 //! | `replay`, `patches` | the order of stored values, and the answers of `Context::patched`, without I/O |
 
 mod context;
 mod failure;
 mod open_step;
 mod patches;
+mod phase;
 mod progress;
 mod replay;
 mod run;
 mod step_error;
+mod undo;
 
 pub use self::step_error::StepError;
 pub(super) use self::{
     failure::{Failure, Severity, unreadable},
+    phase::Phase,
     progress::Progress,
     run::{Run, Urgency},
 };

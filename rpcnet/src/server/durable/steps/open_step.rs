@@ -1,6 +1,6 @@
 //! A step while its function runs. It gives its keyed call the id, the shared owner and the age of the step.
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use super::{
 use crate::{
     base::{Executed, MethodId, OnBehalfOf, Reason, ResponseKind, Status},
     call::{
-        Context, Request, Response,
+        Context, Request, Response, Verb,
         nested_outcome::Attempts,
         step_call::{CallFuture, STEP, SendCall, StepCall, StepInvoker, current_step},
         step_index,
@@ -43,6 +43,8 @@ struct Calls {
     refusal: Option<&'static str>,
     /// Whether the last call that is not keyed has returned a typed error, without the mark `not_executed`.
     has_typed_error: bool,
+    /// Whether the function has awaited something after its keyed call, such as a fallback.
+    has_continued: bool,
     is_closed: bool,
 }
 
@@ -108,9 +110,12 @@ impl OpenStep {
         let poll = STEP.sync_scope(Some(self.0.clone()), || context.enter(poll));
 
         if poll.is_pending()
-            && let Some(KeyedCall { end: end @ CallEnd::RecordedError, .. }) = &mut self.0.calls.lock().keyed
+            && let Calls { keyed: Some(KeyedCall { end, .. }), has_continued, .. } = &mut *self.0.calls.lock()
         {
-            *end = CallEnd::HandledError;
+            *has_continued |= !matches!(end, CallEnd::Running);
+            if let CallEnd::RecordedError = end {
+                *end = CallEnd::HandledError;
+            }
         }
         poll
     }
@@ -136,7 +141,9 @@ impl OpenStep {
         step_index::remove(row.id, &*self.0);
 
         run.update(|progress| {
-            self.0.note_call(&calls, judged.is_ok(), progress.row_mut(index));
+            let row = progress.row_mut(index);
+            self.0.note_call(&calls, judged.is_ok(), row);
+            row.has_no_effect = is_error && self.0.proves_no_effect(&calls, row);
 
             match judged {
                 Ok(value) => progress.end_with_value(index, value).inspect(|()| run.write_soon()),
@@ -230,15 +237,32 @@ impl Step {
         };
     }
 
+    /// Returns whether the error of the function shows that no run of the step has taken effect. Only a keyed call can prove that.
+    fn proves_no_effect(&self, calls: &Calls, row: &StepRow) -> bool {
+        let Some(call) = calls.keyed.as_ref().filter(|_| !calls.has_continued) else { return false };
+
+        match call.end {
+            CallEnd::RecordedError => row.call.is_none_or(|mark| mark.state == CallState::Failed),
+            CallEnd::Rejected | CallEnd::Failed(_) => call.possible_runs == 0 && !self.was_in_doubt,
+            CallEnd::Running | CallEnd::Succeeded | CallEnd::HandledError => false,
+        }
+    }
+
     async fn call(
         &self,
         mut request: Request,
         is_id_generated: bool,
         send: SendCall<'_>,
     ) -> Result<Response, Status> {
+        if request.verb() == Some(Verb::Status) {
+            request.options.set_step(self.step_call(now()));
+            return STEP.scope(None, async { send(request).await }).await;
+        }
+
         // As in the records of its server, a renamed method keeps its first name.
         let first_name = request.layout.and_then(|layout| layout.descriptor.aliases.first());
-        let method = first_name.map_or(request.method, |name| MethodId::from_name(name)).to_bits();
+        let method =
+            first_name.map_or(request.method_of_request(), |name| MethodId::from_name(name)).to_bits();
 
         let earlier_response = self.earlier_calls.response(self.run.request.request_id, method, &request);
         if request.request_id.is_none() {
@@ -312,7 +336,7 @@ impl Step {
             }
             None => {
                 calls.keyed = Some(KeyedCall {
-                    method: request.method,
+                    method: request.method_of_request(),
                     recorded_method: method,
                     arguments: (!is_id_generated).then(|| request.payload.clone()),
                     possible_runs: 0,
@@ -346,12 +370,7 @@ impl Step {
             request.options = std::mem::take(&mut request.options).first_sent_at(time);
         }
 
-        let caller = self.run.request.caller().unwrap_or_default();
-        let call = Arc::new(StepCall {
-            caller: OnBehalfOf::new(&caller[..caller.floor_char_boundary(OnBehalfOf::BYTES_MAX)]),
-            in_doubt_since: first_sent_at.unwrap_or(in_doubt_since),
-            attempts: Mutex::default(),
-        });
+        let call = self.step_call(first_sent_at.unwrap_or(in_doubt_since));
         request.request_id = Some(self.row.id);
         request.options.set_step(Arc::clone(&call));
 
@@ -366,6 +385,13 @@ impl Step {
             self.count_possible_run(|runs| runs - 1);
         }
         (result, was_rejected)
+    }
+
+    fn step_call(&self, in_doubt_since: Instant) -> Arc<StepCall> {
+        let caller = self.run.request.caller().unwrap_or_default();
+        let caller = OnBehalfOf::new(&caller[..caller.floor_char_boundary(OnBehalfOf::BYTES_MAX)]);
+
+        Arc::new(StepCall { caller, in_doubt_since, attempts: Mutex::default() })
     }
 
     /// Stores that the step makes a keyed call, so that a rerun cannot give it a value without that call.

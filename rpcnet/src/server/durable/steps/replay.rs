@@ -36,12 +36,12 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    pub(super) fn new(rows: &[StepRow]) -> Self {
-        let starts = rows.iter().filter(|row| !row.is_optional).map(Event::start_of);
+    pub(super) fn new<'a>(rows: impl Iterator<Item = &'a StepRow> + Clone) -> Self {
+        let starts = rows.clone().filter(|row| !row.is_optional).map(Event::start_of);
 
         Self {
-            pending: starts.chain(rows.iter().filter_map(Event::end_of)).collect(),
-            last_end_number: rows.iter().filter_map(|row| row.end_number).max().unwrap_or(0),
+            pending: starts.chain(rows.clone().filter_map(Event::end_of)).collect(),
+            last_end_number: rows.filter_map(|row| row.end_number).max().unwrap_or(0),
         }
     }
 

@@ -34,6 +34,7 @@ const VALUE_DELAY_MAX: Duration = Duration::from_millis(10);
 pub(crate) struct Run {
     pub(crate) request: Arc<DurableRequest>,
     pub(crate) progress: Mutex<Progress>,
+    pub(crate) is_undo: bool,
     pub(super) warned_calls: WarnedCalls,
     claimed: ClaimedRecord,
     is_rerun: bool,
@@ -70,11 +71,14 @@ impl Run {
         is_shared: bool,
         warned_calls: WarnedCalls,
     ) -> Arc<Self> {
+        let is_undo = progress.phase().is_undo();
+
         Arc::new(Self {
             request,
+            is_undo,
             progress: Mutex::new(progress),
             warned_calls,
-            claimed: claimed.of_durable_method(),
+            claimed: claimed.of_durable_method(is_undo),
             is_rerun,
             caller,
             is_shared,
@@ -109,7 +113,7 @@ impl Run {
         let result = change(&mut progress);
 
         let mut waiting = self.waiting_for_branches.lock();
-        for first in [Wait::Start(0), Wait::Start(NEW), Wait::Value(Event::FIRST)] {
+        for first in [Wait::Start(0), Wait::Start(NEW), Wait::Value(Event::FIRST), Wait::Cancelled] {
             while let Some(wait) = waiting.range(first..).next().map(|(wait, _)| *wait)
                 && !progress.blocks(wait)
             {
@@ -170,6 +174,25 @@ impl Run {
         std::mem::forget(guard);
 
         self.update(|progress| progress.handle_value_returned(end));
+    }
+
+    /// Keeps the handler of a cancelled request at this step while its other branches finish the steps in doubt. The run then drops it.
+    ///
+    /// With an error instead, the handler could return and drop these steps. Returns one only if no branch polls or reaches a step.
+    pub(super) async fn halt(&self, name: &str) -> Status {
+        // Wakes the run if this is another task.
+        self.write_soon();
+
+        self.wait_for_branches(Wait::Cancelled).await;
+        self.update(|progress| progress.fail_at_halt(name))
+    }
+
+    /// Calls [`halt`](Self::halt), unless the handler needs the result of this step to reach one in doubt.
+    pub(super) async fn halt_after_last_doubt(&self, name: &str) -> Result<(), Status> {
+        if self.progress.lock().has_reached_all_doubts() {
+            return Err(self.halt(name).await);
+        }
+        Ok(())
     }
 
     async fn wait_for_branches(&self, wait: Wait) {
@@ -249,6 +272,10 @@ impl Run {
 impl KeyedExecution for Arc<Run> {
     fn is_rerun(&self) -> bool {
         self.is_rerun
+    }
+
+    fn is_undo(&self) -> bool {
+        self.is_undo
     }
 
     fn store_record(&self) -> Option<&dyn Any> {

@@ -1,5 +1,7 @@
 //! The steps of a request during one run: which of them may start, and whether the request may end. Pure.
 
+mod cancelled;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,
@@ -10,10 +12,12 @@ use uuid::Uuid;
 use super::{
     failure::{Failure, Severity},
     patches::Patches,
+    phase::Phase,
     replay::{Event, Replay},
 };
 use crate::{
     base::Status,
+    codec::UnknownFields,
     idempotency::{Obstacle, RequestKey, StepRow, StepValue},
 };
 
@@ -36,6 +40,8 @@ const INSIDE_OK_ADVICE: &str = "the handler cannot continue or end after that er
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     rows: Vec<StepRow>,
+    phase: Phase,
+    /// The steps of the handler that runs in this phase.
     by_name: BTreeMap<String, usize>,
     reached: BTreeSet<usize>,
     /// The steps that earlier runs have begun, and that this one has not reached yet.
@@ -56,9 +62,29 @@ pub(crate) struct Progress {
 /// The state in which a run finds a step.
 #[derive(Debug)]
 pub(super) enum Reached {
-    Stored { value: StepValue, accepts_dropped_fields: bool, end: Option<Event> },
+    Stored {
+        stored: StoredStep,
+        end: Option<Event>,
+    },
     WithoutValue(usize),
     New,
+    /// It must not run, because the request is cancelled and the step is not in doubt.
+    Cancelled,
+}
+
+/// The value of a step. The first run decodes it too, so that all runs get the same one.
+#[derive(Debug)]
+pub(super) struct StoredStep {
+    pub(super) value: StepValue,
+    pub(super) unknown_fields: UnknownFields,
+}
+
+impl StoredStep {
+    fn of(row: &StepRow) -> Option<Self> {
+        let unknown_fields =
+            if row.accepts_dropped_fields { UnknownFields::Ignore } else { UnknownFields::Reject };
+        Some(Self { value: row.value.clone()?, unknown_fields })
+    }
 }
 
 /// The reason for which a step waits for other branches of the handler.
@@ -68,6 +94,8 @@ pub(super) enum Wait {
     Start(usize),
     /// It returns its stored value once the events before this one are repeated.
     Value(Event),
+    /// It neither runs nor returns, because the request is cancelled.
+    Cancelled,
 }
 
 /// A step that may run once its start is stored.
@@ -79,29 +107,43 @@ pub(super) struct Started {
 }
 
 impl Progress {
-    pub(crate) fn new(rows: Vec<StepRow>, gap_since: Option<Instant>) -> Self {
+    pub(crate) fn new(rows: Vec<StepRow>, gap_since: Option<Instant>, is_cancelled: bool) -> Self {
+        let phase = Phase::of(&rows, is_cancelled);
+        let own = rows.iter().filter(|row| phase.owns(row));
+
         Self {
-            by_name: rows.iter().map(|row| row.name.clone()).zip(0..).collect(),
-            unreached: (0..rows.len()).filter(|index| !rows[*index].is_optional).collect(),
-            value_bytes: rows.iter().flat_map(|row| &row.value).map(|value| value.json.len()).sum(),
-            replay: Replay::new(&rows),
+            by_name: own.clone().map(|row| (row.name.clone(), row.number as usize)).collect(),
+            unreached: own.clone().filter(|row| !row.is_optional).map(|row| row.number as usize).collect(),
+            value_bytes: own.clone().flat_map(|row| &row.value).map(|value| value.json.len()).sum(),
+            replay: Replay::new(own),
             rows,
+            phase,
             gap_since,
             ..Self::default()
         }
     }
 
-    /// Returns the progress for a further run of the handler, if other answers of `Context::patched` can make it fit the begun steps.
+    pub(crate) fn phase(&self) -> &Phase {
+        &self.phase
+    }
+
+    /// Returns the progress for a further pass of the handler, if other answers of `Context::patched` can make it fit the begun steps.
     pub(crate) fn with_other_patches(&mut self) -> Option<Self> {
         // A slow branch can still have reached its steps after the failure.
         let is_misfit = self.failure.as_ref().is_some_and(Failure::is_misfit) && !self.unreached.is_empty();
         if !is_misfit || !self.running.is_empty() {
             return None;
         }
-        let patches = self.patches.next_combination()?;
 
+        let patches = self.patches.next_combination()?;
+        Some(Self { patches, ..self.for_next_pass() })
+    }
+
+    fn for_next_pass(&mut self) -> Self {
         let changed = self.take_last_changes().iter().map(|row| row.number as usize).collect();
-        Some(Self { patches, changed, ..Self::new(self.rows.clone(), self.gap_since) })
+        let is_cancelled = !matches!(self.phase, Phase::Forward);
+
+        Self { changed, ..Self::new(self.rows.clone(), self.gap_since, is_cancelled) }
     }
 
     pub(super) fn reach(&mut self, name: &str) -> Result<Reached, Status> {
@@ -110,7 +152,9 @@ impl Progress {
             return Err(self.fail(Failure::blocked(Obstacle::NewStep, name, problem)));
         }
 
-        let Some(&index) = self.by_name.get(name) else { return Ok(Reached::New) };
+        let Some(&index) = self.by_name.get(name) else {
+            return Ok(if self.phase.is_settling() { Reached::Cancelled } else { Reached::New });
+        };
         if !self.reached.insert(index) {
             return Err(self.fail(used_twice(name)));
         }
@@ -119,12 +163,9 @@ impl Progress {
         let row = &self.rows[index];
         self.replay.handle_reached(row);
 
-        Ok(match row.value.clone() {
-            Some(value) => Reached::Stored {
-                value,
-                accepts_dropped_fields: row.accepts_dropped_fields,
-                end: Event::end_of(row),
-            },
+        Ok(match StoredStep::of(row) {
+            Some(stored) => Reached::Stored { stored, end: Event::end_of(row) },
+            None if self.phase.is_settling() && !row.is_in_doubt() => Reached::Cancelled,
             None => Reached::WithoutValue(index),
         })
     }
@@ -135,6 +176,7 @@ impl Progress {
             Wait::Start(NEW) if self.failure.is_some() => false,
             Wait::Start(position) => self.first_unreached_before(position).is_some(),
             Wait::Value(end) => self.replay.has_event_before(end),
+            Wait::Cancelled => true,
         };
         is_pending && self.has_only_step_failures() && !self.has_ended
     }
@@ -197,12 +239,13 @@ impl Progress {
         self.check_room(name)?;
 
         for (patch, answer) in std::mem::take(&mut self.patches.answers) {
-            let index = self.add(patch, Uuid::nil());
+            let index =
+                self.add(StepRow { id: Uuid::nil(), ..self.phase.new_row(request, self.rows.len(), &patch) });
             let value = StepValue { json: answer.to_string(), is_error: false };
             (self.rows[index].value, self.rows[index].is_optional) = (Some(value), true);
         }
 
-        let index = self.add(name.to_owned(), request.step_id(name));
+        let index = self.add(self.phase.new_row(request, self.rows.len(), name));
         self.rows[index].in_doubt_since = self.gap_since;
         Ok(self.start(now, index))
     }
@@ -232,15 +275,15 @@ impl Progress {
         let row = self.row_mut(index);
         let was_in_doubt = row.in_doubt_since.is_some();
         row.in_doubt_since.get_or_insert(now);
-        row.is_optional = false;
+        (row.is_optional, row.has_no_effect) = (false, false);
 
         Started { row: row.clone(), was_in_doubt }
     }
 
-    fn add(&mut self, name: String, id: Uuid) -> usize {
+    fn add(&mut self, row: StepRow) -> usize {
         let index = self.rows.len();
-        self.by_name.insert(name.clone(), index);
-        self.rows.push(StepRow::new(index as u32, name, id));
+        self.by_name.insert(row.name.clone(), index);
+        self.rows.push(row);
 
         self.reached.insert(index);
         self.changed.insert(index);
@@ -274,7 +317,7 @@ impl Progress {
                 "has a name of {} bytes, and the limit is {NAME_BYTES_MAX}; use a key instead of the data",
                 longest.len()
             )
-        } else if self.rows.len() + self.patches.answers.len() >= STEPS_MAX {
+        } else if self.by_name.len() + self.patches.answers.len() >= STEPS_MAX {
             format!(
                 "exceeds the limit of {STEPS_MAX} steps per request; handle several items per step, or split the request"
             )
@@ -305,7 +348,7 @@ impl Progress {
     }
 
     pub(super) fn end_with_value(&mut self, index: usize, value: StepValue) -> Result<(), Status> {
-        self.running.remove(&index);
+        self.handle_end(index);
         self.handle_sign_of_life();
 
         let bytes = value.json.len();
@@ -334,8 +377,15 @@ impl Progress {
     }
 
     pub(super) fn end_without_value(&mut self, index: usize, failure: Failure) -> Status {
-        self.running.remove(&index);
+        self.handle_end(index);
         self.fail(failure)
+    }
+
+    fn handle_end(&mut self, index: usize) {
+        self.running.remove(&index);
+        if let Phase::Settling { in_doubt } = &mut self.phase {
+            in_doubt.remove(&index);
+        }
     }
 
     /// Returns the failure of a step that the handler has dropped. After a recorded error, each run would drop it again.
@@ -384,6 +434,8 @@ impl Progress {
                  it has no value (`--skip`)"
             );
             Failure::blocked(Obstacle::UnreachedStep, begun, &problem)
+        } else if let Some(failure) = self.obstacle_of_cancel() {
+            failure
         } else {
             return Ok(());
         };

@@ -1,0 +1,90 @@
+//! The rules for a run of a cancelled request: when its handler stops, and when its undo may start and end.
+
+use super::{NEW, Progress, StoredStep};
+use crate::{
+    base::Status,
+    idempotency::{Obstacle, StepRow},
+    server::durable::steps::{
+        failure::{Failure, Severity},
+        phase::Phase,
+    },
+};
+
+const SKIP_ADVICE: &str = "the request is cancelled, and its undo waits for each step that may have taken effect; if the data shows \
+    that one has not, skip it (`--skip STEP`)";
+
+impl Progress {
+    /// Returns whether the handler of a cancelled request has reached each step in doubt, and so needs no further value.
+    pub(crate) fn has_reached_all_doubts(&self) -> bool {
+        matches!(&self.phase, Phase::Settling { in_doubt } if in_doubt.is_disjoint(&self.unreached))
+    }
+
+    /// Returns whether each of these steps has also ended.
+    pub(crate) fn has_run_all_doubts(&self) -> bool {
+        matches!(&self.phase, Phase::Settling { in_doubt } if in_doubt.is_empty())
+    }
+
+    /// Returns the progress for the undo, if this run has removed the last doubt.
+    pub(crate) fn for_undo(&mut self) -> Option<Self> {
+        let is_settled = self.phase.is_settling() && !self.rows.iter().any(StepRow::is_in_doubt);
+        is_settled.then(|| self.for_next_pass())
+    }
+
+    /// Fails a run whose handler has halted at step `name`, and does not get to the steps in doubt.
+    pub(crate) fn fail_at_halt(&mut self, name: &str) -> Status {
+        let failure = match self.first_unreached_before(NEW) {
+            Some(begun) if !self.has_ended && !self.has_reached_all_doubts() => {
+                let problem = format!(
+                    "was begun by an earlier run, and this one stops at step {name:?} without reaching it; deploy code that has that step"
+                );
+                Failure::blocked(Obstacle::UnreachedStep, begun, &problem)
+            }
+            _ => Failure::of_step(
+                Severity::Transient,
+                name,
+                "does not continue, because the request is cancelled",
+            ),
+        };
+        self.fail(failure)
+    }
+
+    /// Returns the reason why a step is still in doubt after this run. `status` has ended the handler, such as a panic.
+    pub(crate) fn failure_of_settling(&mut self, status: Option<&Status>) -> Failure {
+        let has_step_failure =
+            self.failure.as_ref().is_some_and(|failure| failure.severity > Severity::Recorded);
+
+        if !has_step_failure && let Some(row) = self.rows.iter().find(|row| row.is_in_doubt()) {
+            let problem = "may have taken effect, and the handler has ended before it";
+            let failure = Failure::of_step(Severity::Transient, &row.name, problem);
+
+            // Another answer of `Context::patched` can lead to the step.
+            let obstacle = status.is_none().then_some(Obstacle::UnreachedStep);
+            self.fail(Failure { obstacle, ..failure.caused_by(status.map(Status::error_text)) });
+        }
+
+        let failure = self.failure.clone().expect("a step is in doubt");
+        Failure { advice: Some(SKIP_ADVICE), ..failure }
+    }
+
+    /// Returns the value of a step that the handler has finished, and notes that the undo knows the step.
+    pub(in crate::server::durable::steps) fn read_for_undo(&mut self, name: &str) -> Option<StoredStep> {
+        let Phase::Undo { done, unread } = &mut self.phase else { return None };
+
+        let index = *done.get(name)?;
+        unread.remove(&index);
+        StoredStep::of(&self.rows[index])
+    }
+
+    /// Returns the reason why no result may end a cancelled request now.
+    pub(super) fn obstacle_of_cancel(&self) -> Option<Failure> {
+        match &self.phase {
+            Phase::Forward => None,
+            Phase::Settling { .. } => Some(Failure::new(Severity::Transient, "it is cancelled".to_owned())),
+            Phase::Undo { unread, .. } => {
+                let problem = "has taken effect, but the undo ends without it; read it with `Context::step_value`, or pass it to \
+                               `Context::keep_steps` if it needs no undo";
+                Some(Failure::blocked(Obstacle::Handler, &self.rows[*unread.first()?].name, problem))
+            }
+        }
+    }
+}
