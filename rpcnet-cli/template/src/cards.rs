@@ -9,11 +9,12 @@ use tokio::{sync::Mutex, time::sleep};
 const CARD_LIMIT_CENTS: u64 = 100_000;
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
 
-/// Charges once per idempotency key, as real providers do. Clones share the charges.
+/// Charges or refunds once per idempotency key, as real providers do. Clones share their data.
 /// Separate processes do not, so only a real provider recognizes a key from a crashed process.
 #[derive(Debug, Clone, Default)]
 pub struct CardProvider {
     charges: Arc<Mutex<HashMap<Uuid, Uuid>>>,
+    refunds: Arc<Mutex<HashMap<Uuid, Uuid>>>,
 }
 
 impl CardProvider {
@@ -28,8 +29,15 @@ impl CardProvider {
         Ok(Some(Receipt { charge, cents }))
     }
 
-    /// Returns the number of charges.
-    pub async fn count(&self) -> usize {
-        self.charges.lock().await.len()
+    /// Returns the money of a charge to its card.
+    pub async fn refund(&self, key: Uuid, charge: Uuid) -> rpcnet::Result<()> {
+        self.refunds.lock().await.insert(key, charge);
+        sleep(RESPONSE_TIME).await;
+        Ok(())
+    }
+
+    /// Returns the numbers of charges and of refunds.
+    pub async fn counts(&self) -> (usize, usize) {
+        (self.charges.lock().await.len(), self.refunds.lock().await.len())
     }
 }

@@ -31,4 +31,14 @@ impl Orders for OrdersService {
 
         Ok(receipt)
     }
+
+    // Runs after a cancel, once each begun step has ended. It must read or keep each of them.
+    async fn undo_place(&self, ctx: Context, _id: Uuid, _item: String) -> Result<(), OrderError> {
+        ctx.keep_steps(["price"]);
+
+        if let Some(receipt) = ctx.step_value::<Option<Receipt>>("charge")?.flatten() {
+            ctx.run_step("refund", |id| self.payment.refund(id, receipt.charge)).await?;
+        }
+        Ok(())
+    }
 }

@@ -20,4 +20,8 @@ impl Payment for PaymentService {
         // recorded, so that a retry can succeed. A final result, such as a decline, is an `Ok`.
         self.cards.charge(request_id, cents).await
     }
+
+    async fn refund(&self, request_id: Uuid, charge: Uuid) -> rpcnet::Result<()> {
+        self.cards.refund(request_id, charge).await
+    }
 }

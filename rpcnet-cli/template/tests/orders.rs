@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::{OrderError, OrdersClient};
+use rpcnet::{RequestStatus, requests::RequestsClient};
 use rpcnet_app::prelude::*;
 use services::CardProvider;
 use tokio::time::sleep;
@@ -55,7 +56,7 @@ async fn each_order_is_charged_once_without_its_caller_and_despite_a_crash() -> 
         for id in ids {
             assert_eq!(orders.place(id, "lamp".into()).await?.cents, 4_900);
         }
-        assert_eq!(cards.count().await, ORDERS, "{killed} was killed");
+        assert_eq!(cards.counts().await, (ORDERS, 0), "{killed} was killed");
     }
     Ok(())
 }
@@ -78,6 +79,32 @@ async fn a_retried_or_refused_order_charges_nothing() -> rpcnet::Result<()> {
         let result = orders.place(cluster.request_id(), item.into()).await;
         assert!(matches!(&result, Err(CallError::App(error)) if *error == expected), "{result:?}");
     }
-    assert_eq!(cards.count().await, 1);
+    assert_eq!(cards.counts().await, (1, 0));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_is_cancelled_during_its_charge_is_refunded_once() -> rpcnet::Result<()> {
+    let (cluster, cards) = (TestCluster::new(1), CardProvider::default());
+    cluster.store().interrupt_after_each_step();
+    for component in COMPONENTS {
+        start(&cluster, &cards, component, 1).await?;
+    }
+    cluster.converged().await;
+
+    let operator = cluster.app("ops").identity("spiffe://prod/clients/ops").connect().await?;
+    let (orders, id) = (OrdersClient::new(operator.client()), cluster.request_id());
+    orders.start().place(id, "lamp".into()).await?;
+
+    // The provider has charged the card, but has not responded yet.
+    sleep(Duration::from_millis(50)).await;
+    assert_eq!(cards.counts().await, (1, 0));
+
+    RequestsClient::new(operator.client(), "Orders").cancel(id).await?;
+    assert_eq!(orders.status().place(id).await?, RequestStatus::Cancelled);
+
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(cluster.store().open_requests(), 0);
+    assert_eq!(cards.counts().await, (1, 1));
     Ok(())
 }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 #[rpc_trait]
 pub trait Orders {
     /// Buys an item. The workers finish the order, even if the caller gives up. A call with the
-    /// same request id gets its result.
-    #[rpc(durable)]
+    /// same request id gets its result. A cancelled order is refunded.
+    #[rpc(durable, undo)]
     async fn place(
         &self,
         ctx: Context,
@@ -28,12 +28,9 @@ pub enum OrderError {
     /// The card was declined.
     #[error("the card was declined")]
     Declined,
-    /// An order for another item has this id.
-    #[error("another order has this id")]
+    /// An earlier order has this id.
+    #[error("an earlier order has this id")]
     IdReused,
-    /// An operator has cancelled the order.
-    #[error("the order was cancelled")]
-    Cancelled,
     /// A step has failed. The order stays open, and the workers run it again.
     #[error("{0}")]
     Unavailable(String),
@@ -52,6 +49,10 @@ pub trait Payment {
     /// Charges an amount once per request id. Returns `None` if the card is declined.
     #[rpc(on_unknown = "rerun")]
     async fn charge(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<Option<Receipt>>;
+
+    /// Refunds a charge once per request id.
+    #[rpc(on_unknown = "rerun")]
+    async fn refund(&self, request_id: Uuid, charge: Uuid) -> rpcnet::Result<()>;
 }
 
 /// The proof of a charge.

@@ -1,12 +1,12 @@
--- One row per order id. An order is open until it has a charge or an error.
+-- One row per order id.
 CREATE TABLE orders (
     id uuid PRIMARY KEY,
     -- The token of the only request that may charge this order.
     claimed_by uuid NOT NULL,
     item text NOT NULL,
+    cents bigint NOT NULL,
+    -- 'open', 'paid', 'declined' or 'cancelled'.
+    state text NOT NULL DEFAULT 'open',
     charge uuid,
-    cents bigint,
-    -- An `OrderError` as JSON.
-    error text,
     placed_at timestamptz NOT NULL DEFAULT now()
 );

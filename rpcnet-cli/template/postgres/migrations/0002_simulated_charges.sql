@@ -4,3 +4,5 @@ CREATE TABLE simulated_charges (
     charge uuid NOT NULL DEFAULT gen_random_uuid(),
     cents bigint NOT NULL
 );
+
+CREATE TABLE simulated_refunds (idempotency_key uuid PRIMARY KEY, charge uuid NOT NULL);

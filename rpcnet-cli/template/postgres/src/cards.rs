@@ -10,7 +10,7 @@ use tokio::time::sleep;
 const CARD_LIMIT_CENTS: u64 = 100_000;
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
 
-/// Charges once per idempotency key, as real providers do. Its table outlives a crashed worker.
+/// Charges or refunds once per idempotency key, as real providers do. Its tables outlive a crash.
 pub(crate) struct CardProvider {
     pub(crate) pool: PgPool,
 }
@@ -31,5 +31,11 @@ impl CardProvider {
 
         sleep(RESPONSE_TIME).await;
         Ok(Some(Receipt { charge, cents }))
+    }
+
+    pub(crate) async fn refund(&self, key: Uuid, charge: Uuid) -> rpcnet::Result<()> {
+        let insert = "INSERT INTO simulated_refunds VALUES ($1, $2) ON CONFLICT DO NOTHING";
+        sqlx::query(insert).bind(key).bind(charge).execute(&self.pool).await?;
+        Ok(())
     }
 }

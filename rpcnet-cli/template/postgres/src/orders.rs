@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::{OrderError, Orders, OrdersServer, PaymentClient, Receipt};
 use rpcnet_app::prelude::*;
+use sqlx::PgTransaction;
 use tokio::time::timeout;
 
 use crate::{
@@ -18,10 +19,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// that has stopped waiting.
 const BEGIN: &str = "BEGIN; SET LOCAL statement_timeout = '9s';
     SET LOCAL idle_in_transaction_session_timeout = '10s'";
-
-const ITEM_BYTES_MAX: usize = 200;
-
-type Outcome = Result<Receipt, OrderError>;
 
 pub(crate) async fn wire(app: App) -> rpcnet::Result<App> {
     let payment = PaymentClient::new(app.channel());
@@ -40,80 +37,74 @@ impl Orders for OrdersService {
     // After a crash or a `?`, a worker runs this again, and each finished step returns its stored
     // value. So put each effect, and each value that can change, into a step, and keep its name.
     async fn place(&self, ctx: Context, id: Uuid, item: String) -> Result<Receipt, OrderError> {
-        // PostgreSQL rejects a NUL in a text, so the step `claim` would never succeed.
-        if item.len() > ITEM_BYTES_MAX || item.contains('\0') {
-            return Err(ctx.final_error(OrderError::UnknownItem));
-        }
+        let price = ctx.run_step("price", |_| price_of(&item)).await?;
+        let cents = price.ok_or_else(|| ctx.final_error(OrderError::UnknownItem))?;
 
         // RpcNet recognizes a repeat only from the same caller, and within the store's `window`.
-        // The table recognizes each one.
+        // The table keeps each other one from a second charge.
         let token = ctx.run_infallible_step("token", async |_| Uuid::new_v4()).await?;
-        let claim = |_| self.claim(id, token, &item);
-        if let Some(earlier) = ctx.run_step_within("claim", QUERY_TIMEOUT, claim).await? {
-            return earlier.map_err(|error| ctx.final_error(error));
+        let claim = |_| self.claim(id, token, &item, cents);
+        if !ctx.run_step_within("claim", QUERY_TIMEOUT, claim).await? {
+            return Err(ctx.final_error(OrderError::IdReused));
         }
 
-        // From here on, end the order only through `finish`: other requests wait for its row.
-        let Some(cents) = ctx.run_step("price", |_| price_of(&item)).await? else {
-            return self.finish(&ctx, id, Err(OrderError::UnknownItem)).await;
-        };
+        let receipt = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
 
-        let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
-        self.finish(&ctx, id, charge.ok_or(OrderError::Declined)).await
+        // `complete` commits the transaction together with the result.
+        let state = if receipt.is_some() { "paid" } else { "declined" };
+        let transaction = self.update(id, state, receipt.as_ref()).await?;
+        self.store.complete(&ctx, transaction, receipt.ok_or(OrderError::Declined)).await
+    }
+
+    // Runs after a cancel, once each begun step has ended. It must read or keep each of them.
+    async fn undo_place(&self, ctx: Context, id: Uuid, _item: String) -> Result<(), OrderError> {
+        ctx.keep_steps(["price", "token"]);
+        if ctx.step_value("claim")? != Some(true) {
+            return Ok(());
+        }
+
+        let receipt = ctx.step_value::<Option<Receipt>>("charge")?.flatten();
+        if let Some(receipt) = &receipt {
+            ctx.run_step("refund", |id| self.payment.refund(id, receipt.charge)).await?;
+        }
+
+        let transaction = self.update(id, "cancelled", receipt.as_ref()).await?;
+        self.store.complete(&ctx, transaction, Ok(())).await
     }
 }
 
 impl OrdersService {
-    /// Inserts the order, or returns the outcome of an earlier one with this id. Fails while that
-    /// one is open, so that the workers try again.
-    async fn claim(&self, id: Uuid, token: Uuid, item: &str) -> rpcnet::Result<Option<Outcome>> {
+    /// Inserts the order. Returns false if another request has inserted its id.
+    async fn claim(&self, id: Uuid, token: Uuid, item: &str, cents: u64) -> sqlx::Result<bool> {
         let mut transaction = self.store.pool().begin_with(BEGIN).await?;
         let insert = sqlx::query(
-            "INSERT INTO orders (id, claimed_by, item) VALUES ($1, $2, $3)
+            "INSERT INTO orders (id, claimed_by, item, cents) VALUES ($1, $2, $3, $4)
              ON CONFLICT (id) DO NOTHING",
         );
-        insert.bind(id).bind(token).bind(item).execute(&mut *transaction).await?;
+        let insert = insert.bind(id).bind(token).bind(item).bind(cents.cast_signed());
+        insert.execute(&mut *transaction).await?;
 
-        let select = sqlx::query_as("SELECT * FROM orders WHERE id = $1").bind(id);
-        let order: Order = select.fetch_one(&mut *transaction).await?;
+        let select = sqlx::query_scalar("SELECT claimed_by FROM orders WHERE id = $1").bind(id);
+        let claimed_by: Uuid = select.fetch_one(&mut *transaction).await?;
         transaction.commit().await?;
-
-        match (order.charge.zip(order.cents), order.error) {
-            _ if order.claimed_by == token => Ok(None),
-            _ if order.item != item => Ok(Some(Err(OrderError::IdReused))),
-            (Some((charge, cents)), _) => {
-                Ok(Some(Ok(Receipt { charge, cents: cents.try_into()? })))
-            }
-            (None, Some(error)) => Ok(Some(Err(serde_json::from_str(&error)?))),
-            (None, None) => Err("an earlier request with this id is still open".into()),
-        }
+        Ok(claimed_by == token)
     }
 
-    /// Ends a claimed order. `complete` commits the transaction together with the result.
-    async fn finish(&self, ctx: &Context, id: Uuid, outcome: Outcome) -> Outcome {
-        let charge = outcome.as_ref().ok().map(|receipt| receipt.charge);
-        let cents = outcome.as_ref().ok().map(|receipt| receipt.cents.cast_signed());
-        let error = outcome.as_ref().err().map(|error| serde_json::json!(error).to_string());
+    /// Returns an open transaction that sets the last state of an order.
+    async fn update(
+        &self,
+        id: Uuid,
+        state: &str,
+        receipt: Option<&Receipt>,
+    ) -> Result<PgTransaction<'static>, OrderError> {
+        let update = sqlx::query("UPDATE orders SET state = $2, charge = $3 WHERE id = $1");
+        let update = update.bind(id).bind(state).bind(receipt.map(|receipt| receipt.charge));
 
         let write = timeout(QUERY_TIMEOUT, async {
             let mut transaction = self.store.pool().begin_with(BEGIN).await?;
-
-            let update = "UPDATE orders SET charge = $2, cents = $3, error = $4 WHERE id = $1";
-            let update = sqlx::query(update).bind(id).bind(charge).bind(cents).bind(error);
             update.execute(&mut *transaction).await?;
             Ok::<_, sqlx::Error>(transaction)
         });
-        let transaction = write.await.map_err(StepError::Failed)?.map_err(StepError::Failed)?;
-
-        self.store.complete(ctx, transaction, outcome).await
+        Ok(write.await.map_err(StepError::Failed)?.map_err(StepError::Failed)?)
     }
-}
-
-#[derive(sqlx::FromRow)]
-struct Order {
-    claimed_by: Uuid,
-    item: String,
-    charge: Option<Uuid>,
-    cents: Option<i64>,
-    error: Option<String>,
 }

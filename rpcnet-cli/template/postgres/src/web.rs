@@ -1,6 +1,8 @@
 //! The web front. It has no login yet, so add one before you open its port to the internet.
 
-use api::{OrderError, OrdersClient};
+use std::time::Duration;
+
+use api::OrdersClient;
 use axum::{
     Json, Router,
     extract::{Path, State},
@@ -8,9 +10,13 @@ use axum::{
     response::{IntoResponse, Response},
     routing::put,
 };
+use rpcnet::RequestStatus;
 use rpcnet_app::prelude::*;
 use serde::Deserialize;
 use tokio::net::TcpListener;
+
+/// The time for which a request for the status waits while its order is open.
+const STATUS_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn wire(app: App, address: &str) -> rpcnet::Result<App> {
     let listener = TcpListener::bind(address).await;
@@ -24,7 +30,8 @@ pub(crate) async fn wire(app: App, address: &str) -> rpcnet::Result<App> {
 
 /// Returns the routes, which call the services through `channel`.
 pub fn router(channel: AnyChannel) -> Router {
-    Router::new().route("/orders/{id}", put(place)).with_state(OrdersClient::new(channel))
+    let orders = OrdersClient::new(channel);
+    Router::new().route("/orders/{id}", put(place).get(status)).with_state(orders)
 }
 
 #[derive(Deserialize)]
@@ -38,49 +45,42 @@ async fn place(
     Path(id): Path<Uuid>,
     Json(order): Json<NewOrder>,
 ) -> Response {
-    if id.is_nil() || id.is_max() {
-        return (StatusCode::BAD_REQUEST, "the id must be a random UUID").into_response();
-    }
-
-    match orders.place(id, order.item).await {
-        Ok(receipt) => Json(receipt).into_response(),
-        Err(error) => describe(id, &error).into_response(),
+    match orders.start().place(id, order.item).await {
+        Ok(()) => StatusCode::ACCEPTED.into_response(),
+        Err(error) => describe(id, &error),
     }
 }
 
-/// Only the status 503 asks for a retry. Only the log gets a cause that can name internals.
-fn describe(id: Uuid, error: &CallError<OrderError>) -> (StatusCode, String) {
-    let status = match error {
-        // No `_` here, so that the compiler asks for the status of each new variant.
-        CallError::App(error) => match error {
-            OrderError::UnknownItem => StatusCode::NOT_FOUND,
-            OrderError::Declined => StatusCode::PAYMENT_REQUIRED,
-            OrderError::IdReused => StatusCode::CONFLICT,
-            OrderError::Cancelled => StatusCode::GONE,
-            OrderError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-        },
-        CallError::Status(status) | CallError::OutcomeUnknown(status) => match status.reason() {
-            Reason::RequestIdReused => StatusCode::CONFLICT,
-            Reason::RequestCancelled => StatusCode::GONE,
-            Reason::MessageTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+async fn status(State(orders): State<OrdersClient<AnyChannel>>, Path(id): Path<Uuid>) -> Response {
+    match orders.status_within(STATUS_WAIT).place(id).await {
+        Ok(status @ RequestStatus::Unknown) => {
+            (StatusCode::NOT_FOUND, Json(status)).into_response()
+        }
+        Ok(status) => Json(status).into_response(),
+        Err(error) => describe(id, &error),
+    }
+}
+
+/// Only the status 503 asks for a retry. Only the log gets the cause, which can name internals.
+fn describe(id: Uuid, error: &CallError) -> Response {
+    let (status, text) = match error.reason() {
+        _ if id.is_nil() || id.is_max() => {
+            (StatusCode::BAD_REQUEST, "the id must be a random UUID")
+        }
+        Some(Reason::RequestIdReused) => (StatusCode::CONFLICT, "another order has this id"),
+        Some(Reason::MessageTooLarge) => (StatusCode::PAYLOAD_TOO_LARGE, "the order is too large"),
+        Some(
             Reason::AlreadyCompleted
             | Reason::PermissionDenied
             | Reason::Unauthenticated
-            | Reason::UndecodableArguments
-            | Reason::Unencodable => StatusCode::INTERNAL_SERVER_ERROR,
-            // Outages, and versions that differ during a deployment.
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        },
+            | Reason::UndecodableArguments,
+        ) => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
+        // Outages, and versions that differ during a deployment.
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "retry with the same id"),
     };
 
     if status.is_server_error() {
-        tracing::warn!(%id, %error, "an order has no result");
+        tracing::warn!(%id, %error, "a call of Orders has failed");
     }
-    let text = match (status, error) {
-        (StatusCode::SERVICE_UNAVAILABLE, _) => "no result yet; retry with the same id".to_owned(),
-        (StatusCode::GONE, _) => OrderError::Cancelled.to_string(),
-        (_, CallError::App(error)) => error.to_string(),
-        _ => status.to_string(),
-    };
-    (status, text)
+    (status, text).into_response()
 }

@@ -3,17 +3,21 @@
 mod database;
 
 use api::{OrderError, OrdersClient};
-use axum::{body::Body, http::Request};
+use axum::{
+    Router,
+    body::{Body, to_bytes},
+    http::Request,
+};
 use database::{PAUSED, TestDatabase};
+use rpcnet::requests::RequestsClient;
 use rpcnet_app::prelude::*;
-use tokio::task::JoinSet;
 use tower::ServiceExt;
 
 /// The components with a service.
 const COMPONENTS: [&str; 2] = ["orders", "payment"];
 /// Fewer than the 8 connections of a pool, because each paused charge holds one of them.
 const ORDERS: i64 = 6;
-const PAID: &str = "orders WHERE charge IS NOT NULL";
+const PAID: &str = "orders WHERE state = 'paid'";
 const WORKER: &str = "spiffe://prod/workers/worker";
 
 // ANCHOR: crash
@@ -45,14 +49,11 @@ async fn each_order_is_charged_once_without_its_caller_and_despite_a_crash() -> 
 
         let caller = cluster.app("caller").identity("spiffe://prod/clients/caller");
         let orders = OrdersClient::new(caller.connect().await?.client());
-        let mut calls = JoinSet::new();
         for _ in 0..ORDERS {
-            let (orders, id) = (orders.clone(), cluster.request_id());
-            calls.spawn(async move { orders.place(id, "lamp".into()).await });
+            orders.start().place(cluster.request_id(), "lamp".into()).await?;
         }
         database.wait_for(PAUSED, ORDERS).await?;
 
-        calls.shutdown().await; // the caller gives up
         worker.kill();
         pause.rollback().await?;
         database.wait_for("simulated_charges", ORDERS).await?;
@@ -67,31 +68,48 @@ async fn each_order_is_charged_once_without_its_caller_and_despite_a_crash() -> 
 }
 // ANCHOR_END: crash
 
+/// Places an order at the web front, and returns the status code.
+async fn put(front: &Router, id: Uuid, item: &str) -> rpcnet::Result<u16> {
+    let request = Request::put(format!("/orders/{id}")).header("Content-Type", "application/json");
+    let request = request.body(Body::from(format!(r#"{{"item": "{item}"}}"#)))?;
+    Ok(front.clone().oneshot(request).await?.status().as_u16())
+}
+
+/// Polls the web front while the order is open, and returns the last response.
+async fn poll(front: &Router, id: Uuid) -> rpcnet::Result<String> {
+    for _ in 0..12 {
+        let request = Request::get(format!("/orders/{id}")).body(Body::empty())?;
+        let body = to_bytes(front.clone().oneshot(request).await?.into_body(), 1024).await?;
+        if !body.starts_with(br#"{"Open""#) {
+            return Ok(String::from_utf8(body.to_vec())?);
+        }
+    }
+    Err("the order is still open".into())
+}
+
 #[tokio::test]
 #[cfg_attr(not(has_database), ignore = "needs DATABASE_URL")]
 async fn a_retried_or_refused_order_charges_nothing() -> rpcnet::Result<()> {
     let (cluster, database) = (TestCluster::new(1), TestDatabase::create().await?);
     let app = start(&cluster, &database, "all", &[]).await?;
-    let router = services::router(AnyChannel::new(app.client()));
+    let front = services::router(AnyChannel::new(app.client()));
 
     let id = cluster.request_id();
     let huge = "x".repeat(1_500_000);
-    for (id, item, status) in [
-        (id, "lamp", 200),
-        (id, "lamp", 200),
-        (id, "piano", 409),
-        (cluster.request_id(), "piano", 402),
-        (cluster.request_id(), "moon", 404),
-        (cluster.request_id(), r"lamp\u0000", 404),
-        (Uuid::nil(), "lamp", 400),
-        (cluster.request_id(), huge.as_str(), 413),
+    for (id, item, code, status) in [
+        (id, "lamp", 202, r#""cents":4900"#),
+        (id, "lamp", 202, r#""cents":4900"#),
+        (id, "piano", 409, r#""cents":4900"#),
+        (cluster.request_id(), "piano", 202, r#"{"Err":"Declined"}"#),
+        (cluster.request_id(), r"lamp\u0000", 202, r#"{"Err":"UnknownItem"}"#),
+        (cluster.request_id(), huge.as_str(), 413, r#""Unknown""#),
     ] {
-        let request = Request::put(format!("/orders/{id}"));
-        let request = request.header("Content-Type", "application/json");
-        let request = request.body(Body::from(format!(r#"{{"item": "{item}"}}"#)))?;
+        assert_eq!(put(&front, id, item).await?, code, "{item:.10}");
 
-        assert_eq!(router.clone().oneshot(request).await?.status(), status, "{item:.10}");
+        let response = poll(&front, id).await?;
+        assert!(response.contains(status), "{item:.10}: {response}");
     }
+    assert_eq!(put(&front, Uuid::nil(), "lamp").await?, 400);
 
     assert_eq!(database.count(PAID).await?, 1);
     assert_eq!(database.count("simulated_charges").await?, 1);
@@ -100,61 +118,54 @@ async fn a_retried_or_refused_order_charges_nothing() -> rpcnet::Result<()> {
 
 #[tokio::test]
 #[cfg_attr(not(has_database), ignore = "needs DATABASE_URL")]
+async fn an_order_that_is_cancelled_during_its_charge_is_refunded_once() -> rpcnet::Result<()> {
+    let (cluster, database) = (TestCluster::new(1), TestDatabase::create().await?);
+    let app = start(&cluster, &database, "all", &[]).await?;
+    let front = services::router(AnyChannel::new(app.client()));
+    let operator = cluster.app("ops").identity("spiffe://prod/clients/ops").connect().await?;
+
+    let pause = database.pause("INSERT ON simulated_charges").await?;
+    let id = cluster.request_id();
+    assert_eq!(put(&front, id, "lamp").await?, 202);
+    database.wait_for(PAUSED, 1).await?;
+
+    RequestsClient::new(operator.client(), "Orders").cancel(id).await?;
+    assert_eq!(poll(&front, id).await?, r#""Cancelled""#);
+    pause.rollback().await?; // the card is charged after the cancel
+
+    database.wait_for("orders WHERE state = 'cancelled'", 1).await?;
+    assert_eq!(database.count("simulated_charges").await?, 1);
+    assert_eq!(database.count("simulated_refunds JOIN simulated_charges USING (charge)").await?, 1);
+    database.remove().await
+}
+
+#[tokio::test]
+#[cfg_attr(not(has_database), ignore = "needs DATABASE_URL")]
 async fn an_id_is_charged_once_for_all_callers_and_after_the_window() -> rpcnet::Result<()> {
     let (cluster, database) = (TestCluster::new(1), TestDatabase::create().await?);
-    start(&cluster, &database, "all", &[]).await?;
-    let connect = async |name: &str| {
-        let caller = cluster.app(name).identity(&format!("spiffe://prod/clients/{name}"));
-        rpcnet::Result::<_>::Ok(OrdersClient::new(caller.connect().await?.client()))
-    };
-    let (first, second) = (connect("first").await?, connect("second").await?);
-    let (id, declined) = (cluster.request_id(), cluster.request_id());
+    let orders = OrdersClient::new(start(&cluster, &database, "all", &[]).await?.client());
+    let other = cluster.app("other").identity("spiffe://prod/clients/other").connect().await?;
 
-    // The second request arrives during the charge of the first one.
-    let pause = database.pause("INSERT ON simulated_charges").await?;
-    let mut calls = JoinSet::new();
-    for orders in [first.clone(), second.clone()] {
-        calls.spawn(async move { orders.place(id, "lamp".into()).await });
-    }
-    database.wait_for("rpcnet.open_requests", 2).await?;
-    database.wait_for(PAUSED, 1).await?;
-    pause.rollback().await?;
-    database.wait_for("rpcnet.open_requests", 0).await?;
-
-    let receipt = first.place(id, "lamp".into()).await?;
-    assert_eq!(second.place(id, "lamp".into()).await?, receipt);
-    assert_eq!(database.count("simulated_charges").await?, 1);
-
-    // The row of an order that an operator has cancelled.
-    let cancelled = cluster.request_id();
-    let insert = r#"INSERT INTO orders (id, claimed_by, item, error)
-        VALUES ($1, $1, 'piano', '"Cancelled"')"#;
-    sqlx::query(insert).bind(cancelled).execute(&database.pool).await?;
-
-    let third = connect("third").await?;
-    for (orders, id, expected) in [
-        (&first, declined, OrderError::Declined),
-        (&second, declined, OrderError::Declined),
-        (&third, id, OrderError::IdReused),
-        (&third, cancelled, OrderError::Cancelled),
-    ] {
-        let result = orders.place(id, "piano".into()).await;
-        assert!(matches!(&result, Err(CallError::App(error)) if *error == expected), "{result:?}");
-    }
-
-    // The receipt outlasts the item's place in the catalog.
-    let rename = sqlx::query("UPDATE orders SET item = 'sold out' WHERE id = $1");
-    rename.bind(id).execute(&database.pool).await?;
-
-    // As after the window: neither the store nor the provider has the id.
-    sqlx::query("DELETE FROM simulated_charges").execute(&database.pool).await?;
-    let later = TestCluster::new(2);
+    // With another namespace, the store lacks the id, as it does after its window.
+    let later_cluster = TestCluster::new(2);
     let store_url = format!("{}&namespace=later", database.store_url);
-    let app = later.app("all").identity(WORKER).var("RPCNET_STORE", store_url);
-    let app = app.start(|settings| services::wire_with(settings, "127.0.0.1:0")).await?;
+    let later = later_cluster.app("all").identity(WORKER).var("RPCNET_STORE", store_url);
+    let later = later.start(|settings| services::wire_with(settings, "127.0.0.1:0")).await?;
 
-    assert_eq!(OrdersClient::new(app.client()).place(id, "sold out".into()).await?, receipt);
-    assert_eq!(database.count("simulated_charges").await?, 0);
+    // The repeats arrive during the charge.
+    let pause = database.pause("INSERT ON simulated_charges").await?;
+    let id = cluster.request_id();
+    orders.start().place(id, "lamp".into()).await?;
+    database.wait_for(PAUSED, 1).await?;
+
+    for client in [other.client(), later.client()] {
+        let result = OrdersClient::new(client).place(id, "lamp".into()).await;
+        assert!(matches!(result, Err(CallError::App(OrderError::IdReused))), "{result:?}");
+    }
+    pause.rollback().await?;
+
+    database.wait_for(PAID, 1).await?;
+    assert_eq!(database.count("simulated_charges").await?, 1);
     database.remove().await
 }
 
@@ -165,8 +176,7 @@ async fn an_order_runs_again_if_its_last_write_waits_too_long() -> rpcnet::Resul
     let orders = OrdersClient::new(start(&cluster, &database, "all", &[]).await?.client());
 
     let pause = database.pause("UPDATE ON orders").await?;
-    let id = cluster.request_id();
-    tokio::spawn(async move { orders.place(id, "lamp".into()).await });
+    orders.start().place(cluster.request_id(), "lamp".into()).await?;
 
     database.wait_for("pauses WHERE last_value >= 2", 1).await?; // the writes of two runs
     database.wait_for(PAUSED, 1).await?; // PostgreSQL has ended the first one
