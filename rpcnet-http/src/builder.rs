@@ -188,6 +188,8 @@ impl HttpServerBuilder {
     /// Up to 128 more connections are open for waiting requests, health checks and `/metrics`. Default: half of the process's
     /// limit of open files, but at most 2048; 512 on Windows.
     ///
+    /// Half as many calls of `status` can wait for a durable request. Further ones return its state at once.
+    ///
     /// A limit that you set has no reserve, unless you also set [`connections_reserve`](Self::connections_reserve).
     pub fn connections_max(mut self, connections: usize) -> Self {
         self.limits.connections_max = HttpLimits::clamp_count(connections);

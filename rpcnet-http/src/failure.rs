@@ -5,7 +5,10 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use rpcnet::{Code, Executed, Reason, ResponseKind, Status, workspace::plain_json::ErrorDetails};
+use rpcnet::{
+    Code, Executed, Reason, ResponseKind, Status,
+    workspace::{Verb, plain_json::ErrorDetails},
+};
 use rpcnet_cluster::reason;
 use serde::Deserialize;
 use serde_json::json;
@@ -40,6 +43,11 @@ impl Failure {
 
     pub(crate) fn with_trace_id(self, id: TraceId) -> Self {
         Self { trace_id: Some(id), ..self }
+    }
+
+    /// Adds the likely causes if the worker lacks this verb.
+    pub(crate) fn explain(self, verb: Verb) -> Self {
+        Self { status: verb.explain(self.status), ..self }
     }
 
     /// Includes the earlier attempts of a keyed call, which its headers or its server report. A method's own error already does.

@@ -13,7 +13,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
-use rpcnet::{Code, Executed, Reason, Status};
+use rpcnet::{Code, Executed, Reason, Status, workspace::Verb};
 use tower::{Layer, Service, service_fn};
 use tower_http::{
     CompressionLevel,
@@ -29,7 +29,7 @@ use crate::{
     cors,
     disclosure::Reader,
     failure::Failure,
-    gateway::{self, Gateway},
+    gateway::{self, Gateway, Target},
     limits::HttpLimits,
     openapi, page,
     process::{NotReady, Process},
@@ -100,7 +100,15 @@ impl Routes {
 
     /// Passes a request to its handler. Calls skip the router, whose boxed layers and extractors cost as much as a short method.
     async fn route(&self, mut request: Request, source: &Source) -> Response {
-        if request.method() != Method::POST || method_name(request.uri()).is_none() {
+        let target = Target::of(request.uri());
+        let is_plain_call = target.is_some_and(|target| !target.method.contains('%'));
+
+        // A status runs nothing, so neither its result nor its failure depends on an earlier attempt.
+        if target.is_some_and(|target| target.verb == Some(Verb::Status)) {
+            gateway::remove_retry_mark(request.headers_mut());
+        }
+
+        if request.method() != Method::POST || !is_plain_call {
             request.extensions_mut().insert(source.clone());
             let Ok(response) = Box::pin(self.router.clone().call(request)).await;
             return response;
@@ -112,21 +120,10 @@ impl Routes {
             Err(status) => return refusal(&self.process.access, &head.uri, &head.headers, status),
         };
 
-        let name = method_name(&head.uri).expect("the path was checked above");
-        let response = self.gateway.call(caller, name, &head.headers, body, source.shutdown()).await;
+        let target = Target::of(&head.uri).expect("the path was checked above");
+        let response = self.gateway.call(caller, target, &head.headers, body, source.shutdown()).await;
         response.unwrap_or_else(|failure| failure.of_request(&head.headers).into_response())
     }
-}
-
-/// Returns `Service/method` for the path `/api/Service/method`, unless it needs decoding.
-fn method_name(uri: &Uri) -> Option<&str> {
-    uri.path().strip_prefix("/api/").filter(|name| !name.contains('%') && is_method_name(name))
-}
-
-/// Returns whether `name` has the form `Service/method`.
-fn is_method_name(name: &str) -> bool {
-    name.split_once('/')
-        .is_some_and(|(service, method)| !service.is_empty() && !method.is_empty() && !method.contains('/'))
 }
 
 /// Returns the header `Accept-Encoding`, which can have several lines.
@@ -167,6 +164,8 @@ fn router(process: &Arc<Process>, gateway: Arc<Gateway>) -> Router {
         .route("/metrics", get(metrics))
         .route_layer(from_fn(require_monitoring))
         .route("/api/openapi.json", document)
+        .route("/api/{service}/{method}/start", call.clone())
+        .route("/api/{service}/{method}/status", call.clone())
         .route("/api/{service}/{method}", call)
         .method_not_allowed_fallback(wrong_method)
         // Applies only to the routes above.
@@ -260,14 +259,14 @@ fn refusal(access: &AccessPolicy, uri: &Uri, headers: &HeaderMap, status: Status
 /// Needs no authentication, so the response depends only on the request, and not on the methods that exist.
 async fn unknown_path(method: Method, uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path();
-    let all_paths = "use /, /livez, /readyz, /metrics, /api/openapi.json, or POST /api/Service/method";
+    let all_paths = "use /, /livez, /readyz, /metrics, /api/openapi.json, or POST /api/Service/method, to which a durable method can add /start or /status";
 
     if path.split('/').nth(1) == Some("api") {
         let message = format!("{path:.256}: unknown path; {all_paths}");
         return Failure::from(Status::new(Reason::UnknownMethod, Executed::No, message)).into_response();
     }
 
-    let is_call = method == Method::POST && path.strip_prefix('/').is_some_and(is_method_name);
+    let is_call = method == Method::POST && path.strip_prefix('/').and_then(Target::parse).is_some();
     if !is_call && path != "/openapi.json" {
         return (StatusCode::NOT_FOUND, format!("unknown path; {all_paths}\n")).into_response();
     }

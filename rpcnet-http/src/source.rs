@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rpcnet::{Executed, Identity, Reason, Status, transport::Peer};
+use rpcnet::{Identity, Status, transport::Peer};
 use tokio::time::Instant;
 
 use crate::{
@@ -55,10 +55,7 @@ impl Source {
                 exchange.accept();
                 if is_urgent { Ok(()) } else { exchange.wait_for_turn(client).await }
             }
-            Self::Application { shutdown, .. } if shutdown.is_requested() => {
-                let message = "the HTTP server is shutting down; retry on another node";
-                Err(Status::new(Reason::Draining, Executed::No, message))
-            }
+            Self::Application { shutdown, .. } if shutdown.is_requested() => Err(ShutdownSignal::rejection()),
             Self::Application { .. } => Ok(()),
         }
     }

@@ -12,7 +12,7 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use rpcnet::{Identity, Server, Status, transport::Peer};
+use rpcnet::{Executed, Identity, Reason, Server, Status, transport::Peer};
 use tokio::{
     sync::{Notify, watch},
     time::{Duration, Instant, timeout},
@@ -40,6 +40,11 @@ impl ShutdownSignal {
 
     pub(crate) fn is_requested(&self) -> bool {
         self.0.borrow().is_some()
+    }
+
+    /// Returns the error for a request that the shutdown prevents or ends.
+    pub(crate) fn rejection() -> Status {
+        Status::new(Reason::Draining, Executed::No, "the HTTP server is shutting down; retry on another node")
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rpcnet::{
     Code, Executed, Identity, MethodName, Reason, Request, Response, ResponseKind, Status, TraceContext,
     schema::{ServiceSchema, Type},
-    workspace::Sentence,
+    workspace::{Sentence, Verb},
 };
 use rpcnet_cluster::{FailedAttempts, status::STATUS_METHOD};
 
@@ -53,28 +53,41 @@ pub(crate) struct Recipient {
     process: Arc<Process>,
     reader: Reader,
     method: MethodName,
+    verb: Option<Verb>,
     trace: Option<TraceContext>,
 }
 
 impl Recipient {
-    pub(crate) fn new(process: &Arc<Process>, caller: &Caller, request: &Request) -> Self {
+    pub(crate) fn new(
+        process: &Arc<Process>,
+        caller: &Caller,
+        request: &Request,
+        verb: Option<Verb>,
+    ) -> Self {
         Self {
             process: Arc::clone(process),
             reader: Reader::new(process, caller),
             method: request.name.clone(),
+            verb,
             trace: request.options.current_trace(),
         }
     }
 
     /// Converts the status of a call.
     pub(crate) fn call_failure(&self, status: Status) -> Failure {
-        if self.may_read_texts() {
-            return status.into();
-        }
+        let failure = if self.may_read_texts() {
+            status.into()
+        } else if let Some(text) = self.describe_input(&status) {
+            let message = format!("{}: {text}", self.method);
+            replace_message(status, message)
+        } else {
+            self.hide(status, Status::error_text)
+        };
 
-        match self.describe_input(&status).map(|text| format!("{}: {text}", self.method)) {
-            Some(message) => replace_message(status, message),
-            None => self.hide(status, Status::error_text),
+        // The explanation is a fixed text, so each client gets it.
+        match self.verb {
+            Some(verb) => failure.explain(verb),
+            None => failure,
         }
     }
 

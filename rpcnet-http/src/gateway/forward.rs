@@ -12,7 +12,7 @@ use rpcnet::{
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;
 
-use super::headers::invalid_request;
+use super::headers::invalid_metadata;
 use crate::access::Caller;
 
 /// The shortest timeout with which a call is forwarded for a timeout in the headers. A timeout counts as a failure of the
@@ -61,9 +61,7 @@ fn forwarded_metadata(
         .filter(|(name, _)| !(caller.has_token && *name == header::AUTHORIZATION))
         .chain(from_client.filter(|(name, _)| *name != HttpCaller::METADATA_NAME))
         .try_fold(Metadata::new(), |metadata, (name, value)| metadata.with(name, value))
-        .map_err(|error| {
-            invalid_request(format!("{}: cannot pass the headers to the method: {error}", request.name))
-        })
+        .map_err(|error| invalid_metadata(&request.name, &error))
 }
 
 /// Sends a call to the cluster, and applies [`FORWARDED_TIMEOUT_MIN`] to it and to its stream.

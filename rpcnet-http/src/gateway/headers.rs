@@ -4,7 +4,7 @@ use std::{borrow::Cow, time::Duration};
 
 use axum::http::{HeaderMap, header::AsHeaderName};
 use rpcnet::{
-    CallOptions, Code, Executed, Metadata, Reason, Status, TraceContext,
+    CallOptions, Code, Executed, InvalidMetadata, Metadata, Reason, Status, TraceContext,
     workspace::{ResumeMark, TRACE_STATE, TraceParent, parse_trace_state},
 };
 
@@ -110,6 +110,10 @@ pub(super) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
 
 pub(super) fn invalid_request(message: impl Into<String>) -> Status {
     Status::new(Reason::UndecodableArguments, Executed::No, message)
+}
+
+pub(super) fn invalid_metadata(method: &str, error: &InvalidMetadata) -> Status {
+    invalid_request(format!("{method}: cannot pass the headers to the method: {error}"))
 }
 
 pub(super) fn unsupported(message: String) -> Status {

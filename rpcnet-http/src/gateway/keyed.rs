@@ -9,7 +9,7 @@ use rpcnet::{
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use tokio::time::Instant;
 
-use super::{forward, headers::invalid_request, keys, local};
+use super::{forward, headers::invalid_metadata, keys, local};
 use crate::{access::Caller, process::Process};
 
 /// Calls a method of this process's server, here or on the worker of the key. Both see the identity of the HTTP client.
@@ -103,6 +103,10 @@ pub(super) async fn forward(
         }
         result => return result,
     };
+    // `start` and `status` have no form without a key.
+    if request.verb().is_some() {
+        return Err(rejection);
+    }
     // An earlier attempt can have reached another version of the method.
     if keys::is_retry(&request) || rejection.executed() != Executed::No {
         return Err(keys::unsafe_retry_error(&request.name));
@@ -120,8 +124,8 @@ pub(super) async fn forward(
 
 fn add_caller(request: &mut Request, caller: &Caller, route: KeyRoute) -> Result<(), Status> {
     let caller = HttpCaller { identity: caller.identity.clone(), route };
-    request.options = caller.add_to(std::mem::take(&mut request.options)).map_err(|error| {
-        invalid_request(format!("{}: cannot pass the headers to the method: {error}", request.name))
-    })?;
+    request.options = caller
+        .add_to(std::mem::take(&mut request.options))
+        .map_err(|error| invalid_metadata(&request.name, &error))?;
     Ok(())
 }

@@ -7,7 +7,9 @@ use rpcnet::{CallOptions, Executed, Idempotency, Identity, Reason, Request, Stat
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::headers::{self, invalid_request};
+use super::headers::{self, invalid_metadata, invalid_request};
+
+const RETRY_AGE: &str = "rpcnet-retry-age-ms";
 
 fn key(headers: &HeaderMap) -> Option<&str> {
     headers::text(headers, "idempotency-key")
@@ -20,7 +22,7 @@ pub(super) fn mark_retry(
     headers: &HeaderMap,
     arrived_at: Option<Instant>,
 ) -> Result<CallOptions, Status> {
-    let Some(age) = headers::text(headers, "rpcnet-retry-age-ms") else {
+    let Some(age) = headers::text(headers, RETRY_AGE) else {
         return Ok(options);
     };
     let Ok(millis) = age.parse() else {
@@ -38,6 +40,10 @@ pub(super) fn mark_retry(
         return Err(Status::new(Reason::DedupWindowExceeded, Executed::Unknown, message));
     };
     Ok(options.first_sent_at(first_sent_at.into_std()))
+}
+
+pub(crate) fn remove_retry_mark(headers: &mut HeaderMap) {
+    headers.remove(RETRY_AGE);
 }
 
 pub(super) fn is_retry(request: &Request) -> bool {
@@ -72,6 +78,15 @@ pub(super) fn add_request_id(
         (Idempotency::AtMostOnce, _) if is_retry(request) => return Err(unsafe_retry_error(name)),
         _ => None,
     };
+    Ok(())
+}
+
+/// Adds the key itself to a call of a durable method, so that an operator can find the request by it.
+pub(super) fn add_key(request: &mut Request, headers: &HeaderMap) -> Result<(), Status> {
+    let Some(key) = key(headers) else { return Ok(()) };
+
+    let options = HttpKey::new(key).add_to(std::mem::take(&mut request.options));
+    request.options = options.map_err(|error| invalid_metadata(&request.name, &error))?;
     Ok(())
 }
 

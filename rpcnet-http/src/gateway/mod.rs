@@ -1,7 +1,7 @@
 //! Converts a `POST` request to a call of this process's server or of the cluster.
 //!
-//! `headers`, `keys` and `body` read the request. `local` calls the server of this process, `forward` a worker of the cluster, and `keyed` the
-//! worker of the call's key. `events` sends a response stream.
+//! `target`, `headers`, `keys` and `body` read the request. `local` calls the server of this process, `forward` a worker of the cluster, and `keyed` the
+//! worker of the call's key. `events` sends a response stream, and `status` the state of a durable request.
 
 mod body;
 mod events;
@@ -10,6 +10,8 @@ mod headers;
 mod keyed;
 mod keys;
 mod local;
+mod status;
+mod target;
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,15 +19,18 @@ use axum::{
     Extension,
     body::Body,
     extract::{Path, State, rejection::PathRejection},
-    http::{HeaderMap, HeaderValue, header},
+    http::{HeaderMap, HeaderValue, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
+use bytes::Bytes;
 use rpcnet::{
     CallKind, CallOptions, Executed, Reason, Request, ResponseKind, Status,
     schema::{MethodSchema, Schema, ServiceSchema, Type},
+    workspace::Verb,
 };
 
-use self::body::Bodies;
+use self::{body::Bodies, status::Waiters};
+pub(crate) use self::{keys::remove_retry_mark, target::Target};
 use crate::{
     access::Caller, connection::ShutdownSignal, disclosure::Recipient, encoding::Encoding, failure::Failure,
     limits::HttpLimits, process::Process, source::Source,
@@ -38,6 +43,15 @@ const FEED_METHOD: &str = "RegistryFeed/follow";
 pub(crate) struct Gateway {
     process: Arc<Process>,
     bodies: Bodies,
+    waiters: Waiters,
+}
+
+/// The way in which a request uses its method.
+#[derive(Debug, Clone, Copy)]
+enum Action {
+    Call,
+    Start,
+    Status { wait: Duration },
 }
 
 pub(crate) async fn call(
@@ -45,13 +59,16 @@ pub(crate) async fn call(
     Extension(caller): Extension<Caller>,
     Extension(source): Extension<Source>,
     path: Result<Path<(String, String)>, PathRejection>,
+    uri: Uri,
     headers: HeaderMap,
     body: Body,
 ) -> Response {
     match path {
         Ok(Path((service, method))) => {
-            let name = format!("{service}/{method}");
-            let response = gateway.call(caller, &name, &headers, body, source.shutdown()).await;
+            let verb = Target::of(&uri).and_then(|target| target.verb);
+            let target = Target { method: &format!("{service}/{method}"), verb };
+
+            let response = gateway.call(caller, target, &headers, body, source.shutdown()).await;
             response.unwrap_or_else(|failure| failure.of_request(&headers).into_response())
         }
         Err(rejection) => Failure::from(headers::invalid_request(rejection.body_text())).into_response(),
@@ -60,14 +77,18 @@ pub(crate) async fn call(
 
 impl Gateway {
     pub(crate) fn new(process: &Arc<Process>, limits: HttpLimits) -> Arc<Self> {
-        Arc::new(Self { process: Arc::clone(process), bodies: Bodies::new(limits) })
+        Arc::new(Self {
+            process: Arc::clone(process),
+            bodies: Bodies::new(limits),
+            waiters: Waiters::new(&limits),
+        })
     }
 
-    /// Calls the method `name` with the arguments in `body`.
+    /// Calls a method with the arguments in `body`.
     pub(crate) async fn call(
         &self,
         caller: Caller,
-        name: &str,
+        Target { method: name, verb }: Target<'_>,
         headers: &HeaderMap,
         body: Body,
         shutdown: &ShutdownSignal,
@@ -87,7 +108,16 @@ impl Gateway {
         // A rejected caller gets no memory. `invoke` checks again, because the server can start while the body arrives.
         self.check_access(&caller, name).await?;
 
-        let (payload, _permit) = self.bodies.read_arguments(caller.origin(), headers, body).await?;
+        let (payload, permit) = self.bodies.read_arguments(caller.origin(), headers, body).await?;
+        if verb == Some(Verb::Status) {
+            // A body can be padded, so a status that waits must not keep its memory.
+            let wait = status::read_wait(&payload, options.get_timeout())?;
+            drop((payload, permit));
+
+            let request = Request::untyped(name, Bytes::new(), options);
+            return Box::pin(self.read_status(caller, request, wait, headers, encoding, shutdown)).await;
+        }
+
         let mark = options.get_resume_mark().cloned();
         if let Some(mark) = &mark {
             let process = Arc::clone(&self.process);
@@ -96,8 +126,9 @@ impl Gateway {
         }
 
         let request = Request::untyped(name, payload, options);
-        let recipient = Recipient::new(&self.process, &caller, &request);
-        let mut response = self.invoke(caller, request, headers, &recipient).await?;
+        let recipient = Recipient::new(&self.process, &caller, &request, verb);
+        let action = if verb.is_some() { Action::Start } else { Action::Call };
+        let mut response = self.invoke(caller, request, action, headers, &recipient).await?;
 
         match (response.items.take(), response.kind) {
             (Some(items), _) if let Some(mark) = mark => {
@@ -113,20 +144,58 @@ impl Gateway {
                 )
             }
             (Some(items), _) => Ok(events::response(items, encoding, recipient)),
+            (None, ResponseKind::Ok) if verb.is_some() => Ok(json_response(StatusCode::ACCEPTED, "{}")),
             (None, ResponseKind::Ok) => {
                 let body =
                     encoding.json_body(&response.payload).map_err(|status| recipient.call_failure(status))?;
-                let mut json = Response::new(body.into());
-                json.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-                Ok(json)
+                Ok(json_response(StatusCode::OK, body))
             }
-            (None, _) => {
-                let own = self.process.server_schema();
-                let error_type =
-                    find_error_type(&own, name).or_else(|| find_error_type(&self.process.forwarded, name));
-                Err(recipient.method_failure(&response, error_type, encoding))
-            }
+            (None, _) => Err(self.method_failure(name, &response, encoding, &recipient)),
         }
+    }
+
+    /// Returns the state of the durable request that has the key in `headers`.
+    async fn read_status(
+        &self,
+        caller: Caller,
+        request: Request,
+        wait: Duration,
+        headers: &HeaderMap,
+        encoding: Encoding,
+        shutdown: &ShutdownSignal,
+    ) -> Result<Response, Failure> {
+        let name = request.name.clone();
+        let recipient = Recipient::new(&self.process, &caller, &request, Some(Verb::Status));
+        let (wait, _permit) = self.waiters.admit(&caller, wait);
+
+        // The worker of a forwarded status would keep this port from stopping.
+        let response = tokio::select! {
+            biased;
+            result = self.invoke(caller, request, Action::Status { wait }, headers, &recipient) => result?,
+            _ = shutdown.clone().requested(), if !wait.is_zero() => return Err(ShutdownSignal::rejection().into()),
+        };
+
+        let method_failure =
+            |error: &rpcnet::Response| self.method_failure(&name, error, encoding, &recipient);
+        if response.kind != ResponseKind::Ok {
+            // A layer has rejected the query.
+            return Err(method_failure(&response));
+        }
+        let body = status::to_json(&response.payload, encoding, &recipient, method_failure)?;
+        Ok(json_response(StatusCode::OK, body))
+    }
+
+    fn method_failure(
+        &self,
+        name: &str,
+        error: &rpcnet::Response,
+        encoding: Encoding,
+        recipient: &Recipient,
+    ) -> Failure {
+        let own = self.process.server_schema();
+        let error_type =
+            find_error_type(&own, name).or_else(|| find_error_type(&self.process.forwarded, name));
+        recipient.method_failure(error, error_type, encoding)
     }
 
     /// Returns an error if the caller lacks credentials for the call, or if an access rule of this process forbids it.
@@ -162,6 +231,7 @@ impl Gateway {
         &self,
         caller: Caller,
         mut request: Request,
+        action: Action,
         headers: &HeaderMap,
         recipient: &Recipient,
     ) -> Result<rpcnet::Response, Failure> {
@@ -173,8 +243,7 @@ impl Gateway {
             if process.server_requires_credentials.get() == Some(&true) {
                 caller.check_secured_call()?;
             }
-            apply_method(&mut request, method)?;
-            keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
+            let request = complete(request, method, action, headers, &caller)?;
 
             // Boxed, so that other calls do not pay for the size of these futures.
             let result = if method.route.is_some() && process.can_route() {
@@ -205,9 +274,7 @@ impl Gateway {
             request.options = request.options.on_behalf_of(caller.forwarded_identity()?);
         }
 
-        apply_method(&mut request, method)?;
-        keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
-
+        let request = complete(request, method, action, headers, &caller)?;
         let result = if request.request_id.is_some() {
             Box::pin(keyed::forward(process, &client, &caller, request, caller_timeout)).await
         } else {
@@ -215,6 +282,13 @@ impl Gateway {
         };
         result.map_err(|status| recipient.call_failure(status))
     }
+}
+
+fn json_response(status: StatusCode, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
 }
 
 fn find_method<'s>(schema: &'s Schema, name: &str) -> Option<&'s MethodSchema> {
@@ -237,8 +311,21 @@ fn find_entry<'s>(schema: &'s Schema, name: &str) -> Option<(&'s str, &'s str, &
     Some((service, name, method))
 }
 
-/// Adds the properties of the method.
-fn apply_method(request: &mut Request, method: &MethodSchema) -> Result<(), Status> {
+/// Adds the properties of the method, the request id and the verb.
+fn complete(
+    mut request: Request,
+    method: &MethodSchema,
+    action: Action,
+    headers: &HeaderMap,
+    caller: &Caller,
+) -> Result<Request, Status> {
+    if !method.durable && !matches!(action, Action::Call) {
+        let message = format!(
+            "{} is not durable, so it has no `start` and no `status`; call the method itself, or add `#[rpc(durable)]`",
+            request.name
+        );
+        return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
+    }
     if method.request_item.is_some() {
         return Err(headers::unsupported(format!(
             "{} takes a stream, which HTTP clients cannot send; use an RpcNet client",
@@ -249,10 +336,19 @@ fn apply_method(request: &mut Request, method: &MethodSchema) -> Result<(), Stat
     request.streaming = method.kind == CallKind::ServerStreaming;
     request.idempotency = method.idempotency;
     request.options = std::mem::take(&mut request.options).routed(method, &request.payload)?;
+    keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
+
+    // The timeout of the method is that of its run, and must not end a wait.
+    if let Action::Status { wait } = action {
+        return Ok(request.into_status(wait));
+    }
 
     if let Some(millis) = method.timeout_ms {
         request.options =
             request.options.clone().or(&CallOptions::new().timeout(Duration::from_millis(millis)));
     }
-    Ok(())
+    if method.durable {
+        keys::add_key(&mut request, headers)?;
+    }
+    Ok(if matches!(action, Action::Start) { request.into_start() } else { request })
 }

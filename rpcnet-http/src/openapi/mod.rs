@@ -12,12 +12,13 @@ use rpcnet::{
         Schema,
         plain::{PlainMethod, Shape},
     },
+    workspace::Verb,
 };
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use self::{
-    names::{ERROR, component_names},
+    names::{ERROR, OperationIds, component_names},
     types::{Types, described},
 };
 
@@ -32,6 +33,13 @@ const STREAM: &str = "\
 Server-sent events. The data of each event without a name is one item as JSON, with the schema `x-rpcnet-item`. The last event is \
 `end`, or `error` with an `RpcError` as its data. Without one of them, the stream is incomplete.";
 
+const START: &str = "\
+Stores the request without waiting for its result, and the workers finish it. It also succeeds if the key is already stored with these \
+arguments.";
+
+const STATUS: &str = "\
+Returns the state of the request that this client has sent with the `Idempotency-Key`. It starts nothing, so a retry is always safe.";
+
 /// The headers with milliseconds have at most 10 digits.
 const MILLISECONDS_MAX: u64 = 9_999_999_999;
 
@@ -44,6 +52,7 @@ pub(crate) fn document(schema: &Schema, has_tokens: bool) -> String {
         BTreeMap::from_iter(schema.services.iter().map(|(name, service)| (&**name, service.plain())));
     let names = component_names(&services);
 
+    let mut ids = OperationIds::new(&services);
     let mut tags = Vec::new();
     let mut paths = Map::new();
     let mut schemas = Map::from_iter([(ERROR.to_owned(), error_schema())]);
@@ -53,11 +62,13 @@ pub(crate) fn document(schema: &Schema, has_tokens: bool) -> String {
         schemas.extend(types.components());
 
         for (name, method) in &service.methods {
-            if matches!(method.kind, CallKind::Unary | CallKind::ServerStreaming) {
-                paths.insert(
-                    format!("/api/{service_name}/{name}"),
-                    json!({ "post": operation(&types, name, method) }),
-                );
+            for (verb, mut operation) in operations(&types, method) {
+                operation["operationId"] = ids.claim(service_name, name, verb).into();
+                operation["tags"] = json!([service_name]);
+
+                let path = format!("/api/{service_name}/{name}");
+                let path = verb.map(|verb| verb.path(&path)).unwrap_or(path);
+                paths.insert(path, json!({ "post": operation }));
             }
         }
     }
@@ -84,7 +95,20 @@ pub(crate) fn document(schema: &Schema, has_tokens: bool) -> String {
     types::to_text(&document)
 }
 
-fn operation(types: &Types<'_>, name: &str, method: &PlainMethod) -> Value {
+fn operations(types: &Types<'_>, method: &PlainMethod) -> Vec<(Option<Verb>, Value)> {
+    let mut operations = Vec::new();
+
+    if matches!(method.kind, CallKind::Unary | CallKind::ServerStreaming) {
+        operations.push((None, call_operation(types, method)));
+    }
+    if method.durable {
+        operations.push((Some(Verb::Start), start_operation(types, method)));
+        operations.push((Some(Verb::Status), status_operation(types, method)));
+    }
+    operations
+}
+
+fn call_operation(types: &Types<'_>, method: &PlainMethod) -> Value {
     let (idempotency, retries) = retries(method.idempotency);
     let description = format!("{}\n\n{retries}", method.docs);
 
@@ -92,20 +116,17 @@ fn operation(types: &Types<'_>, name: &str, method: &PlainMethod) -> Value {
     if method.idempotency == Idempotency::Keyed {
         headers.extend(["Idempotency-Key", "Rpcnet-Retry-Age-Ms"]);
     }
-    let parameters = headers.iter().map(|name| json!({ "$ref": format!("#/components/parameters/{name}") }));
 
     let arguments = types.object(&method.arguments, None);
     let failure = match &method.error {
         Some(error) => error_response(Some(types.shape(error))),
-        None => json!({ "$ref": format!("#/components/responses/{ERROR}") }),
+        None => plain_error_response(),
     };
 
     let mut operation = json!({
-        "operationId": format!("{}.{name}", types.service_name),
-        "tags": [types.service_name],
         "description": description.trim_start(),
         "x-rpcnet-idempotency": idempotency,
-        "parameters": Value::from_iter(parameters),
+        "parameters": parameters(&headers),
         "requestBody": { "required": true, "content": { "application/json": { "schema": arguments } } },
         "responses": { "200": success_response(types, method.kind, &method.result), "default": failure },
     });
@@ -116,6 +137,62 @@ fn operation(types: &Types<'_>, name: &str, method: &PlainMethod) -> Value {
         operation["x-rpcnet-resume"] = json!({ "argument": argument, "cursor": method.cursor });
     }
     operation
+}
+
+fn start_operation(types: &Types<'_>, method: &PlainMethod) -> Value {
+    let empty = json!({ "application/json": { "schema": types.object(&[], None) } });
+    let stored = json!({ "description": "The request is stored.", "content": empty });
+
+    let mut operation = call_operation(types, method);
+    operation["description"] = format!("{START}\n\n{}", retries(method.idempotency).1).into();
+    operation["responses"] = json!({ "202": stored, "default": plain_error_response() });
+    operation
+}
+
+fn status_operation(types: &Types<'_>, method: &PlainMethod) -> Value {
+    let wait = json!({ "type": "integer", "format": "int64", "minimum": 0, "maximum": u32::MAX });
+    let wait = described(wait, "The milliseconds for which the response can wait while the request is open.");
+    let query = json!({ "type": "object", "properties": { "wait_ms": wait }, "additionalProperties": false });
+
+    let step = types.shape(&Shape::Nullable(Box::new(Shape::Text(None))));
+    let failure = failure_schema(method.error.as_ref().map(|error| types.shape(error)));
+    let states = [
+        state("unknown", "No request is stored, which does not prove that nothing ran.", None),
+        state("open", "The workers continue the request.", Some(("step", step))),
+        state("cancelled", "An operator has cancelled the request.", None),
+        state(
+            "succeeded",
+            "The method has returned a result.",
+            Some(("result", types.shape(&method.result))),
+        ),
+        state("failed", "The method has returned an error.", Some(("error", failure))),
+    ];
+    let content = json!({ "application/json": { "schema": { "oneOf": states } } });
+
+    json!({
+        "description": STATUS,
+        "x-rpcnet-idempotency": retries(Idempotency::Read).0,
+        "parameters": parameters(&["Rpcnet-Timeout-Ms", "Rpcnet-Large-Integers", "Idempotency-Key"]),
+        // Without a body, generated clients omit the `Content-Type`, which the port requires.
+        "requestBody": { "required": true, "content": { "application/json": { "schema": query } } },
+        "responses": {
+            "200": { "description": "The state of the request.", "content": content },
+            "default": plain_error_response(),
+        },
+    })
+}
+
+/// Returns one variant of the response of `status`, with its further member.
+fn state(name: &str, docs: &str, member: Option<(&str, Value)>) -> Value {
+    let mut properties = Map::from_iter([("state".to_owned(), json!({ "type": "string", "enum": [name] }))]);
+    properties.extend(member.map(|(name, schema)| (name.to_owned(), schema)));
+
+    let required = Vec::from_iter(properties.keys());
+    json!({ "type": "object", "title": name, "description": docs, "required": required, "properties": properties })
+}
+
+fn parameters(headers: &[&str]) -> Value {
+    headers.iter().map(|name| json!({ "$ref": format!("#/components/parameters/{name}") })).collect()
 }
 
 /// Returns the value of `x-rpcnet-idempotency`, and the same rule as a sentence.
@@ -141,13 +218,20 @@ fn success_response(types: &Types<'_>, kind: CallKind, result: &Shape) -> Value 
     json!({ "description": STREAM, "content": { "text/event-stream": events } })
 }
 
-fn error_response(typed_error: Option<Value>) -> Value {
-    let mut schema = json!({ "$ref": format!("#/components/schemas/{ERROR}") });
-    if let Some(error) = typed_error {
-        let error = described(error, "The error of the method. Present if `reason` is `MethodError`.");
-        schema = json!({ "allOf": [schema, { "type": "object", "properties": { "error": error } }] });
-    }
+fn failure_schema(typed_error: Option<Value>) -> Value {
+    let schema = json!({ "$ref": format!("#/components/schemas/{ERROR}") });
+    let Some(error) = typed_error else { return schema };
 
+    let error = described(error, "The error of the method. Present if `reason` is `MethodError`.");
+    json!({ "allOf": [schema, { "type": "object", "properties": { "error": error } }] })
+}
+
+fn plain_error_response() -> Value {
+    json!({ "$ref": format!("#/components/responses/{ERROR}") })
+}
+
+fn error_response(typed_error: Option<Value>) -> Value {
+    let schema = failure_schema(typed_error);
     let retry_after =
         json!({ "description": "The seconds to wait before a retry.", "schema": { "type": "integer" } });
     json!({

@@ -1,8 +1,8 @@
-//! The names of types in `components/schemas`.
+//! The names of types in `components/schemas`, and of operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rpcnet::schema::plain::PlainService;
+use rpcnet::{schema::plain::PlainService, workspace::Verb};
 
 /// The component that describes the body of each failure.
 pub(super) const ERROR: &str = "RpcError";
@@ -25,15 +25,40 @@ pub(super) fn component_names<'s>(services: &'s BTreeMap<&str, PlainService>) ->
     let mut names = ComponentNames::new();
     for (service, name) in types {
         let preferred = with_allowed_characters(&format!("{service}.{name}"));
-        let mut component = preferred.clone();
-        let mut number = 1;
-        while !taken.insert(letters_and_digits(&component)) {
-            number += 1;
-            component = format!("{preferred}_{number}");
-        }
-        names.insert((service, name), component);
+        names.insert((service, name), claim(&mut taken, &preferred));
     }
     names
+}
+
+/// The ids of the operations. For generators, `Orders.place.start` equals a method `place_start`, which keeps its id.
+pub(super) struct OperationIds(BTreeSet<String>);
+
+impl OperationIds {
+    pub(super) fn new(services: &BTreeMap<&str, PlainService>) -> Self {
+        let mut taken = BTreeSet::new();
+        for (name, service) in services {
+            taken.extend(service.methods.keys().map(|method| letters_and_digits(&format!("{name}{method}"))));
+        }
+        Self(taken)
+    }
+
+    pub(super) fn claim(&mut self, service: &str, method: &str, verb: Option<Verb>) -> String {
+        match verb {
+            Some(verb) => claim(&mut self.0, &format!("{service}.{method}.{}", verb.as_str())),
+            None => format!("{service}.{method}"),
+        }
+    }
+}
+
+/// Returns `preferred`, with a number if a similar name is taken.
+fn claim(taken: &mut BTreeSet<String>, preferred: &str) -> String {
+    let mut name = preferred.to_owned();
+    let mut number = 1;
+    while !taken.insert(letters_and_digits(&name)) {
+        number += 1;
+        name = format!("{preferred}_{number}");
+    }
+    name
 }
 
 /// Converts `Page<Line>` to `Page_Line`. OpenAPI allows only ASCII letters, digits, `.`, `-` and `_`.

@@ -13,6 +13,7 @@ mod connections;
 mod cors;
 mod credentials;
 mod drain;
+mod durable;
 mod files;
 mod forwarding;
 mod headers;

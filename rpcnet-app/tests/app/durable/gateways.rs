@@ -3,7 +3,11 @@
 use std::net::SocketAddr;
 
 use axum::{extract::ConnectInfo, http::Request};
-use rpcnet::{Identity, schema::Schema};
+use rpcnet::{
+    Identity,
+    requests::{RequestState, id_of_key},
+    schema::Schema,
+};
 use tower::Service as _;
 
 use super::*;
@@ -13,6 +17,9 @@ const GATEWAY: &str = "spiffe://test/gateways/1";
 
 /// The name and the token of each tenant, whose order has 5 or 6 cents.
 const TENANTS: [(&str, &str); 2] = [("tenants/acme", "a"), ("tenants/globex", "g")];
+
+/// Also has a client that may not order.
+const TOKENS: [(&str, &str); 3] = [TENANTS[0], TENANTS[1], ("guests/eve", "e")];
 
 /// Charges, ships, and returns the amount. It fails unless each run has the identity of the amount's tenant.
 async fn tenant_order(ctx: Context, tiers: Tiers, cents: u64) -> Outcome {
@@ -49,10 +56,13 @@ impl Shop {
         let script = self.script(tenant_order);
         let wire = |settings: AppBuilder| async move {
             let settings = settings.with_server(|server| server.allow_on_behalf([GATEWAY]));
-            let app = settings.with_http(|http| http.bearer_tokens(TENANTS)).bind().await?;
+            let app = settings.with_http(|http| http.bearer_tokens(TOKENS)).bind().await?;
 
             let service = CheckoutServer::new(script(BackendClient::new(app.client())));
-            rpcnet::Result::<_>::Ok(app.service(service).allow("Checkout/place", ["tenants/*"]))
+            let app = app.service(service).allow("Checkout/place", ["tenants/*"]);
+            rpcnet::Result::<_>::Ok(
+                app.allow("rpcnet/*", [OPERATOR]).allow("rpcnet/change_request", [OPERATOR]),
+            )
         };
         let app = self.next_checkout().identity(CHECKOUT);
 
@@ -64,7 +74,7 @@ impl Shop {
         let wire = |settings: AppBuilder| {
             let settings = settings.with_http(|http| {
                 let http = http.forwarded_services(Schema::of::<CheckoutClient>());
-                http.forward_identities().bearer_tokens(TENANTS)
+                http.forward_identities().bearer_tokens(TOKENS)
             });
             Box::pin(settings.join())
         };
@@ -88,16 +98,23 @@ impl Shop {
 
 /// Places an order with the same key each time. Returns the status and the body of the response.
 async fn post_order(app: &TestApp, token: Option<&str>, cents: u64) -> (u16, String) {
-    let mut request = Request::post("/api/Checkout/place")
+    let authorization = token.map(|token| format!("Bearer {token}"));
+    let mut headers = vec![("idempotency-key", "order-1")];
+    headers.extend(authorization.as_deref().map(|value| ("authorization", value)));
+
+    post(app, "place", &headers, &format!(r#"{{"cents": {cents}}}"#)).await
+}
+
+async fn post(app: &TestApp, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
+    let mut request = Request::post(format!("/api/Checkout/{path}"))
         .header("host", "localhost")
         .header("content-type", "application/json")
-        .header("idempotency-key", "order-1")
         .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
-    if let Some(token) = token {
-        request = request.header("authorization", format!("Bearer {token}"));
+    for (name, value) in headers {
+        request = request.header(*name, *value);
     }
 
-    let request = request.body(format!(r#"{{"cents": {cents}}}"#)).unwrap();
+    let request = request.body(body.to_owned()).unwrap();
     let (head, body) = app.http().service().call(request).await.unwrap().into_parts();
     let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await.unwrap();
     (head.status.as_u16(), String::from_utf8(body.into()).unwrap())
@@ -163,4 +180,70 @@ async fn the_orders_on_behalf_of_two_tenants_with_one_request_id_continue_each_a
         assert_eq!(place(tenant, cents).await.unwrap(), cents);
     }
     assert_eq!(shop.runs(), runs);
+}
+
+/// Returns the headers with which the first tenant names an order.
+fn order_of_acme(key: &str) -> [(&str, &str); 2] {
+    [("authorization", "Bearer a"), ("idempotency-key", key)]
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_finds_and_cancels_an_order_by_the_key_of_an_authenticated_client() {
+    let shop = Shop::for_tenants().await;
+    let (gateway, requests) = (shop.start_gateway().await, shop.requests_as(OPERATOR).await);
+    let uuid = ID.to_string();
+
+    for (port, path, key, status) in [
+        (&gateway, "place", "order-1", 503),
+        (&gateway, "place/start", "order-2", 202),
+        (&shop.checkouts[0], "place", "order-3", 503),
+        (&shop.checkouts[0], "place/start", &uuid, 202),
+    ] {
+        let (headers, id) = (order_of_acme(key), id_of_key(key));
+        assert_eq!(post(port, path, &headers, "[5]").await.0, status);
+        assert_ne!(requests.show(id).await.unwrap().unwrap().state, RequestState::Cancelled);
+
+        requests.cancel(id).await.unwrap();
+        assert_eq!(
+            post(port, "place/status", &headers, "").await,
+            (200, r#"{"state":"cancelled"}"#.to_owned())
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_and_status_have_the_access_rule_of_their_method() {
+    let shop = Shop::for_tenants().await;
+    let headers = [("authorization", "Bearer e"), ("idempotency-key", "order-1")];
+
+    for port in [&shop.start_gateway().await, &shop.checkouts[0]] {
+        for (path, body) in [("place/start", "[5]"), ("place/status", "")] {
+            let (status, body) = post(port, path, &headers, body).await;
+            assert_eq!(status, 403, "{body}");
+        }
+    }
+    assert_eq!((shop.runs(), shop.store.open_requests()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_waits_beyond_the_default_timeout_but_not_beyond_that_of_its_client() {
+    let shop = Shop::for_tenants().await;
+    let (gateway, order) = (shop.start_gateway().await, order_of_acme("order-1"));
+    let (open, minute) = ((200, r#"{"state":"open","step":"ship"}"#.to_owned()), r#"{"wait_ms": 60000}"#);
+    assert_eq!(post(&gateway, "place/start", &order, "[5]").await.0, 202);
+
+    for port in [&gateway, &shop.checkouts[0]] {
+        let started_at = Instant::now();
+        assert_eq!(post(port, "place/status", &order, minute).await, open);
+        assert_eq!(started_at.elapsed().as_secs(), 60);
+
+        for timeout in ["100", "600", "5000"] {
+            let headers = [order[0], order[1], ("rpcnet-timeout-ms", timeout)];
+            assert_eq!(post(port, "place/status", &headers, minute).await, open, "{timeout} ms");
+        }
+    }
+
+    shop.set_warehouse_down(false);
+    let (_, body) = post(&gateway, "place/status", &order, r#"{"wait_ms": 600000}"#).await;
+    assert_eq!(body, r#"{"state":"succeeded","result":5}"#);
 }

@@ -77,6 +77,9 @@ pub struct PlainMethod {
     pub kind: CallKind,
     /// Whether a call can be retried.
     pub idempotency: Idempotency,
+    /// See [`MethodSchema::durable`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub durable: bool,
     /// The method's `#[rpc(timeout)]` in milliseconds.
     pub timeout_ms: Option<u64>,
     /// See [`MethodSchema::resume`].
@@ -190,8 +193,8 @@ impl PlainService {
 
 impl PlainMethod {
     fn new(method: &MethodSchema, arguments: Vec<Member>, result: Shape, error: Option<Shape>) -> Self {
-        let MethodSchema { docs, kind, idempotency, timeout_ms, resume, cursor, .. } = method.clone();
-        Self { docs, kind, idempotency, timeout_ms, resume, cursor, arguments, result, error }
+        let MethodSchema { docs, kind, idempotency, durable, timeout_ms, resume, cursor, .. } = method.clone();
+        Self { docs, kind, idempotency, durable, timeout_ms, resume, cursor, arguments, result, error }
     }
 
     fn shapes_mut(&mut self) -> impl Iterator<Item = &mut Shape> {
