@@ -215,6 +215,10 @@ pub(crate) fn result_type(method: &MethodSchema) -> String {
 /// Returns the name of a method's idempotency, and its meaning.
 pub(crate) fn retry_rule(method: &MethodSchema) -> (&'static str, &'static str) {
     match method.idempotency {
+        _ if method.durable => (
+            "durable",
+            "runs once per request id, and the workers finish it; `rpcnet call` can --start it and read its --status",
+        ),
         Idempotency::Read => ("read", "changes nothing, and is retried on any worker"),
         Idempotency::Idempotent => ("idempotent", "can run twice, and is retried on any worker"),
         Idempotency::Keyed => ("keyed", "runs once per request id"),

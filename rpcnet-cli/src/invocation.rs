@@ -14,6 +14,7 @@ use rpcnet::{
     InvalidMetadata, Reason, Request, Response, Status,
     schema::{MethodSchema, Schema, ServiceSchema},
     workspace::{
+        Verb,
         plain_json::{self, ErrorDetails},
         text,
     },
@@ -81,6 +82,8 @@ pub(crate) struct Invocation {
     pub(crate) method: Option<MethodSchema>,
     /// Has the types of the method.
     pub(crate) service: ServiceSchema,
+    /// Set by `--start` or `--status`.
+    pub(crate) verb: Option<Verb>,
     pub(crate) workers: Vec<Worker>,
     /// Whether the user has selected the worker.
     is_direct: bool,
@@ -110,12 +113,14 @@ impl Invocation {
         let (service, method) = found.unzip();
         let service = service.unwrap_or_default();
 
+        let verb = Verb::ALL.into_iter().find(|verb| has_flag(arguments, verb.as_str()));
         if let Some(method) = &method {
+            check_verb(verb, &name, method)?;
             reject_unknown_arguments(&json, &name, method)?;
         }
         let plain = Bytes::from([plain_json::PREFIX, text::trim(&json).as_bytes()].concat());
         let (payload, fallback) = match &method {
-            _ if arguments.get_flag("api") => (plain, None),
+            _ if arguments.get_flag("api") || verb == Some(Verb::Status) => (plain, None),
             Some(method) => {
                 select_form(&Review::of_arguments(&service, &method.arguments, &json), payload, plain)?
             }
@@ -123,7 +128,11 @@ impl Invocation {
         };
 
         note_repeated_metadata(arguments);
-        let own_timeout = method.as_ref().and_then(|method| method.timeout_ms).map(Duration::from_millis);
+        let own_timeout = match &method {
+            // The timeout of the method is that of its run, and must not end a wait.
+            Some(method) if verb != Some(Verb::Status) => method.timeout_ms.map(Duration::from_millis),
+            _ => None,
+        };
         let mut options = with_metadata(cluster.connector.options(), arguments)?;
         if let Some(timeout) = arguments.get_one::<Duration>("timeout").copied().or(own_timeout) {
             options = options.timeout(timeout);
@@ -137,6 +146,7 @@ impl Invocation {
             name,
             method,
             service,
+            verb,
             workers,
             is_direct,
             payload,
@@ -154,7 +164,8 @@ impl Invocation {
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
-        self.method.as_ref().is_some_and(|method| method.idempotency == Idempotency::Keyed)
+        self.verb.is_some()
+            || self.method.as_ref().is_some_and(|method| method.idempotency == Idempotency::Keyed)
     }
 
     pub(crate) fn is_streaming(&self) -> bool {
@@ -171,7 +182,14 @@ impl Invocation {
             Some(method) => method.idempotency,
             None => Idempotency::AtMostOnce,
         };
-        request
+
+        match self.verb {
+            None => request,
+            Some(Verb::Start) => request.into_start(),
+            Some(Verb::Status) => {
+                request.into_status(self.arguments.get_one("wait").copied().unwrap_or_default())
+            }
+        }
     }
 
     /// Returns the arguments for a second call, if the first one has not run because the worker could not read them.
@@ -231,6 +249,22 @@ impl Invocation {
             let workers = select_workers(&cluster, &arguments, &method).unwrap_or_default();
             Some((nodes_of(&workers), (cluster, arguments, method)))
         })
+    }
+}
+
+/// Returns whether the command has this flag, and the user has set it.
+fn has_flag(arguments: &ArgMatches, name: &str) -> bool {
+    matches!(arguments.try_get_one::<bool>(name), Ok(Some(true)))
+}
+
+/// Leaves a keyed method to the workers, because the schema can be that of an older one.
+fn check_verb(verb: Option<Verb>, name: &str, method: &MethodSchema) -> Result<(), String> {
+    match verb {
+        Some(verb) if method.idempotency != Idempotency::Keyed => Err(format!(
+            "{name} is not durable; remove --{}, or add `#[rpc(durable)]` to the method",
+            verb.as_str()
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -385,8 +419,7 @@ fn select_workers(cluster: &Cluster, arguments: &ArgMatches, method: &str) -> rp
     }
 
     let mut workers = cluster.workers();
-    let calls_all = matches!(arguments.try_get_one::<bool>("all"), Ok(Some(true)));
-    if calls_all && workers.len() < cluster.readable_workers().len() {
+    if has_flag(arguments, "all") && workers.len() < cluster.readable_workers().len() {
         return Err(
             "--all needs each worker, but a port-forward reaches only one; run it inside their network"
                 .into(),

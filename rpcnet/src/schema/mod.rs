@@ -107,7 +107,7 @@ impl Schema {
         Self { services: services.iter().map(describe).collect() }
     }
 
-    /// Returns the schema as indented JSON. The same services have the same text in all releases, so it lacks the content of `tag`,
+    /// Returns the schema as indented JSON. Programs compare the text with their committed files, so it lacks the content of `tag`,
     /// `untagged` and `flatten`. For a [`check`], prefer [`to_detailed_json`](Self::to_detailed_json).
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("all keys of a schema are strings") + "\n"

@@ -1,5 +1,6 @@
 //! The command `rpcnet call`.
 
+mod durable;
 mod input;
 mod resume;
 
@@ -7,7 +8,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{ArgMatches, Command, arg, value_parser};
 use futures_util::{StreamExt, stream};
-use rpcnet::{AnyChannel, Executed, Reason, Request, Response, ResponseKind, Status};
+use rpcnet::{AnyChannel, Executed, Reason, Request, Response, ResponseKind, Status, workspace::Verb};
 use rpcnet_cluster::{AttemptEnd, CallReport};
 use serde_json::json;
 use tokio::time::Instant;
@@ -24,7 +25,9 @@ const HELP: &str = "\
 The items of a stream are lines of JSON: on standard input if the method takes one, on standard output if it returns one.
 A resumable stream continues on another worker if its own one stops.
 
-Exit status: 0 if the method succeeded, 1 if it returned an error, 2 if it did not run, 3 if the call failed but may have run.";
+Exit status: 0 if the method succeeded, 1 if it returned an error, 2 if it did not run, 3 if the call failed but may have run.
+With --start, 0 means that the request is stored. With --status, 2 means that the query failed, 4 that the request is open, 5 that
+it is cancelled, and 6 that it is unknown.";
 
 pub(super) fn command() -> Command {
     Command::new("call")
@@ -33,6 +36,7 @@ pub(super) fn command() -> Command {
         .args(invocation::arguments())
         .arg(arg!(--all "Calls every worker that has the service").conflicts_with("worker"))
         .arg(arg!(--"request-id" <UUID> "The id of a keyed call; a repeat runs nothing while the record of the call exists [default: a new one]").value_parser(value_parser!(Uuid)))
+        .args(durable::arguments())
         .arg(arg!(-v --verbose "Prints each attempt to standard error"))
         .args(cluster::arguments())
 }
@@ -44,6 +48,9 @@ enum Ending {
     MethodError = 1,
     NotExecuted = 2,
     MayHaveRun = 3,
+    Open = 4,
+    Cancelled = 5,
+    Unknown = 6,
 }
 
 pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
@@ -123,11 +130,15 @@ impl Call<'_> {
         }
 
         let result = match self.invoke_with_fallback(route, request).await {
-            Ok(response) => self.print_response(response).await,
+            Ok(response) => match (self.invocation.verb.zip(request_id), response.kind) {
+                (Some((Verb::Start, id)), ResponseKind::Ok) => Ok(self.print_started(id)),
+                (Some((Verb::Status, _)), ResponseKind::Ok) => self.print_status(&response.payload),
+                _ => self.print_response(response).await,
+            },
             Err(status) if self.worker.is_some() && status.reason() == Reason::UnknownMethod => return None,
             Err(status) => Err(status),
         };
-        Some(result.unwrap_or_else(|status| self.print_failure(&status, request_id)))
+        Some(result.unwrap_or_else(|status| self.print_failure(status, request_id)))
     }
 
     async fn invoke_with_fallback(self, route: Route, request: Request) -> Result<Response, Status> {
@@ -185,8 +196,7 @@ impl Call<'_> {
 
     async fn print_response(self, response: Response) -> Result<Ending, Status> {
         if response.kind != ResponseKind::Ok {
-            let text = format!("{} returned an error: {}", self.invocation.name, error_text(&response));
-            self.print_error("error", &to_json(&response.payload), text);
+            self.print_error("error", &to_json(&response.payload), self.describe_error(&response));
             return Ok(Ending::MethodError);
         }
 
@@ -206,9 +216,21 @@ impl Call<'_> {
         Ok(Ending::Succeeded)
     }
 
-    fn print_failure(self, status: &Status, request_id: Option<Uuid>) -> Ending {
+    fn describe_error(self, response: &Response) -> String {
+        format!("{} returned an error: {}", self.invocation.name, error_text(response))
+    }
+
+    fn print_failure(self, mut status: Status, request_id: Option<Uuid>) -> Ending {
+        let verb = self.invocation.verb;
+        if let Some(verb) = verb {
+            status = verb.explain(status);
+        }
+
         let (ending, executed, consequence) = match (status.executed(), request_id) {
-            (Executed::No, _) => (Ending::NotExecuted, Some(false), self.advice(status, request_id)),
+            _ if verb == Some(Verb::Status) => {
+                (Ending::NotExecuted, Some(false), "The query has changed nothing.".to_owned())
+            }
+            (Executed::No, _) => (Ending::NotExecuted, Some(false), self.advice(&status, request_id)),
             (Executed::Yes, _) => (Ending::MayHaveRun, Some(true), "The method has run.".to_owned()),
             (_, Some(id)) => (
                 Ending::MayHaveRun,

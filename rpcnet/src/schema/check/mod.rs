@@ -250,6 +250,17 @@ impl<'s> Comparison<'s> {
         }
     }
 
+    /// Compares whether the method has `start` and `status`. Its ordinary calls work with both versions.
+    fn compare_durability(&mut self, at: &str, old: &MethodSchema, new: &MethodSchema) {
+        if old.durable && !new.durable {
+            let description = "`durable` removed, and with it `start` and `status`";
+            self.add(at, description.to_owned(), AllFail, Works).severity = Severity::Breaking;
+        } else if new.durable && !old.durable {
+            let description = "`durable` added; `start` and `status` need a new server";
+            self.add(at, description.to_owned(), Works, Works);
+        }
+    }
+
     /// Compares the arguments that select the worker. Each client routes according to its own version.
     fn compare_routes(&mut self, at: &str, old: &MethodSchema, new: &MethodSchema) {
         let verb = match (&old.route, new.route_argument()) {
@@ -287,6 +298,7 @@ impl<'s> Comparison<'s> {
             );
             self.add(at, description, Works, Works).severity = Severity::Warning;
         }
+        self.compare_durability(at, old, new);
         self.compare_resumption(at, old, new);
         self.compare_routes(at, old, new);
 
