@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::{
     app::{APP_ARG, ledger::Ledger},
+    front::Front,
     history::History,
 };
 
@@ -66,10 +67,19 @@ impl<'a> Apps<'a> {
         Ok(())
     }
 
+    /// Joins the shop with a client of the current code, in this process.
+    pub(crate) fn join_front(&self) -> Result<Front> {
+        let security = format!("{}/client/security.toml", self.ledger.folder.display());
+        Front::join(security, self.seeds())
+    }
+
+    fn seeds(&self) -> String {
+        Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address)).join(",")
+    }
+
     fn arguments_of_env(&self, label: &str, version: &str, cluster: &str) -> Result<Vec<String>> {
         let folder = self.ledger.folder.to_string_lossy();
         let role = if label == WEB { "client" } else { "worker" };
-        let seeds = Vec::from_iter(self.processes.values().map(NodeProcess::gossip_address));
         let program =
             if version.ends_with(self.release) { self.released_program } else { &std::env::current_exe()? };
 
@@ -78,7 +88,7 @@ impl<'a> Apps<'a> {
             format!("RPCNET_CLUSTER={cluster}"),
             format!("RPCNET_LABEL={label}"),
             format!("RPCNET_TAGS=name={label}"),
-            format!("RPCNET_SEEDS={}", seeds.join(",")),
+            format!("RPCNET_SEEDS={}", self.seeds()),
             format!("RPCNET_SECURITY={folder}/{role}/security.toml"),
             format!("RPCNET_STORE={}", self.store_url),
             format!("RUST_LOG={}", std::env::var("RUST_LOG").as_deref().unwrap_or("error")),

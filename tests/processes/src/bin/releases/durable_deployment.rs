@@ -15,8 +15,12 @@ use rpcnet_postgres::test_server::TestPostgres;
 use uuid::Uuid;
 
 use crate::{
-    app::{DURABLE, JOURNAL, ledger::Hold},
+    app::{
+        DURABLE, JOURNAL,
+        ledger::{Event, Hold},
+    },
     apps::{Apps, CHECKOUTS, CURRENT, WEB},
+    front::Front,
     history::History,
 };
 
@@ -97,10 +101,14 @@ impl Shop<'_> {
         self.apps.check_refusal(second, DURABLE, "", "RPCNET_CLUSTER=NAME")?;
         self.apps.check_refusal(second, DURABLE, "shop", "the cluster \"rpcnet\" has opened it last")?;
 
+        let front = self.apps.join_front()?;
+        self.check_start_is_refused(&front)?;
+
         // The first rollout. A call in doubt can now be repeated at either version of payment.
         self.apps.start(second, DURABLE)?;
         self.apps.start(PAYMENTS[1], CURRENT)?;
         let stored = self.open_orders(second, &Hold::ALL)?;
+        self.start_orders(front, second)?;
         self.apps.stop(first)?;
         self.finish(&upgraded)?;
         self.wait_for_runs(&converted, DURABLE)?;
@@ -219,6 +227,34 @@ impl Shop<'_> {
         let histories = self.close(&orders, second)?;
         check_versions(&histories, &orders, &[released, DURABLE])?;
         Ok(format!("orders={} open_charges={}", histories.len(), orders.len()))
+    }
+
+    /// Returns an error unless the release refuses a `start` and a `status`, and neither runs nor stores their order.
+    fn check_start_is_refused(&self, front: &Front) -> Result<()> {
+        let order = Uuid::new_v4();
+        front.check_refusals(order)?;
+
+        let is_stored = self
+            .postgres
+            .sql(&format!("SELECT count(*) FROM rpcnet.open_requests WHERE request_id = '{order}'"))
+            != "0";
+        if is_stored || History::read_all(&self.apps.ledger)?.contains_key(&order) {
+            return Err(format!("the release has started order {order}").into());
+        }
+        Ok(())
+    }
+
+    /// Starts orders while only `checkout` has the current code, and adds their results to the ledger.
+    fn start_orders(&self, front: Front, checkout: &str) -> Result<()> {
+        front.wait_for(checkout)?;
+
+        // The client also tries the worker of the release.
+        for _ in 0..8 {
+            let order = Uuid::new_v4();
+            let (charge, parcel) = front.start_and_wait(order)?;
+            self.apps.ledger.append(order, Event::Confirmed { charge, parcel })?;
+        }
+        front.leave()
     }
 
     /// Returns the version that runs this variant of a service on the release.

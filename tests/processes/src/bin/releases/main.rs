@@ -21,6 +21,8 @@ mod deployment;
 #[cfg(target_os = "linux")]
 mod durable_deployment;
 #[cfg(target_os = "linux")]
+mod front;
+#[cfg(target_os = "linux")]
 mod history;
 #[cfg(target_os = "linux")]
 mod node;
