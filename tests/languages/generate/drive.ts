@@ -10,6 +10,7 @@ interface Step {
   headers?: Record<string, string>;
   request_id?: string;
   first_sent_at?: number;
+  wait?: number;
   /** The index of an earlier step, whose error has the request id. */
   repeats?: number;
   take?: number;
@@ -34,8 +35,9 @@ function start(client: SamplesClient, step: Step) {
     headers: step.headers,
     requestId: step.request_id,
     firstSentAt: milliseconds(step.first_sent_at),
+    waitMs: milliseconds(step.wait),
   };
-  const isWide = step.method === "pay" || step.method === "find";
+  const isWide = ["pay", "find", "order", "order_start"].includes(step.method);
   const args = Object.entries(step.args ?? {}).map(([name, value]) => [name, isWide ? BigInt(Number(value)) : value]);
 
   const method = Reflect.get(client, step.method.replace(/_(.)/g, (_, letter) => letter.toUpperCase()));

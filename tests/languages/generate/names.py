@@ -16,6 +16,10 @@ RECORD = {name: index for index, name in enumerate([*NAMES, ""])}
 # Values of the untagged enum `Loose`. The first variant that accepts one would often change it.
 LOOSE = [5.0, 5, 2**63 + 1, {"id": 1}, {"id": 1, "int": 2}, {"extra": "a", "__proto__": 2**63}, [[None, 1e300], []], None]
 
+# The own methods of `Verbs` that resemble the `start` and the `status` of its durable method `place`, and then these two.
+VERB_NAMES = ["start", "status", "place_start", "placeStatus"]
+VERB_PATHS = [f"/api/Verbs/{name}" for name in [*VERB_NAMES, "place/start", "place/status"]]
+
 
 def method(arguments, result, **more):
     fields = [{"name": name, "type": kind} for name, kind in arguments.items()]
@@ -48,6 +52,13 @@ def forms():
     return {"methods": {"echo": method({"value": "any"}, "any", error="any")}, "types": {}, "plain": plain}
 
 
+def verbs() -> dict[str, object]:
+    methods = {name: method({}, "string", error="string") for name in [*VERB_NAMES, "str"]}
+    methods["place"] = method({}, "unit", error="string", durable=True)
+    methods["wait"] = method({"wait": "bool", "options": "bool"}, {"option": "string"}, error="string", durable=True)
+    return {"methods": methods, "types": {}}
+
+
 def schema():
     number = {"unsigned": 32}
     types = {name: struct({"id": number}) for name in NAMES} | {
@@ -68,7 +79,7 @@ def schema():
         "odd": method(odd, {"list": "bytes"}, kind="server_streaming", error="string"),
     }
     others = {name: {"docs": name, "methods": {}, "types": {}} for name in ["rpcnet", "../names", "class", "__init__", '"""*/\n']}
-    return {"services": {"Names": {"docs": DOCS, "methods": methods, "types": types}, "Forms": forms(), **others}}
+    return {"services": {"Names": {"docs": DOCS, "methods": methods, "types": types}, "Forms": forms(), "Verbs": verbs(), **others}}
 
 
 if __name__ == "__main__":

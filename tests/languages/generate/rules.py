@@ -41,6 +41,10 @@ MOVE = "event: move\n\n"
 EXPIRED = 'event: error\ndata: {"code":"unavailable","reason":"Unauthenticated"}\n\n'
 BUSY = fail(503, "Overloaded", "no")
 ORDER = KEYED | {"request_id": "order-7"}
+START = {"method": "order_start", "args": {"id": 1}, "request_id": "order-7"}
+STATUS = {"method": "order_status", "request_id": "order-7"}
+STORED = respond(202, "{}")
+UNKNOWN = {"state": "unknown"}
 NOT_SOON = {"Retry-After": 3600}
 REFUSED = fail(401, "Unauthenticated", "no", code="unauthenticated")
 
@@ -300,6 +304,40 @@ class Rules(Scenario):
     def test_reports_a_response_of_another_type(self):
         for body in ['"7"', "7.5", "07", "7 7", ""]:
             self.check([self.node(respond(200, body))], KEYED, {"reason": "UndecodableResponse", "executed": "yes"})
+
+    def test_retries_a_start_as_a_keyed_call_and_returns_its_id(self) -> None:
+        node = self.node(close, STORED)
+        [outcome] = self.calls([node], [{"method": "order_start", "args": {"id": 1}}], timeout=PATIENCE)
+
+        self.assertEqual(node.header("Idempotency-Key"), [outcome["result"]] * 2)
+        self.assertEqual([age is not None for age in node.header("Rpcnet-Retry-Age-Ms")], [False, True])
+        self.assertEqual({request.path for request in node.requests}, {"/api/Samples/order/start"})
+
+    def test_a_start_marks_a_later_call_with_its_id_but_a_status_does_not(self) -> None:
+        node = self.node(close, ok(UNKNOWN), STORED, ok(UNKNOWN), ok(1))
+        outcomes = self.calls([node], [STATUS, START, STATUS, START | {"method": "order"}], timeout=PATIENCE)
+
+        self.assertEqual([outcome["result"] for outcome in outcomes], [UNKNOWN, "order-7", UNKNOWN, 1])
+        self.assertEqual(node.header("Idempotency-Key"), ["order-7"] * 5)
+        self.assertEqual([age is not None for age in node.header("Rpcnet-Retry-Age-Ms")], [False] * 4 + [True])
+
+    def test_a_start_is_confirmed_only_by_status_202(self) -> None:
+        self.check([self.node(respond(200, "{}"))], START, {"error": "OutcomeUnknown"})
+
+    def test_the_wait_of_a_status_extends_the_timeout_of_the_client(self) -> None:
+        node = self.node(*[ok({"state": "cancelled"})] * 2)
+        self.check([node], STATUS | {"wait": 3600}, {"result": {"state": "cancelled"}})
+        self.check([node], STATUS | {"wait": 3600, "timeout": PATIENCE}, {"result": {"state": "cancelled"}})
+
+        self.assertEqual([request.body for request in node.requests], [{"wait_ms": 3_600_000}] * 2)
+        self.assertEqual([int(timeout) > 3_600_000 for timeout in node.header("Rpcnet-Timeout-Ms")], [True, False])
+
+    def test_rejects_an_invalid_status(self) -> None:
+        self.check([self.node(ok({"state": "paused"}))], STATUS, {"reason": "UndecodableResponse"})
+
+        node = self.node()
+        outcomes = self.calls([node], [{"method": "order_status"}, STATUS | {"wait": -1}])
+        self.assertEqual((["invalid" in outcome for outcome in outcomes], node.requests), ([True, True], []))
 
 
 class StreamRules(Scenario):

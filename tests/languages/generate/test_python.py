@@ -31,15 +31,21 @@ from rules import (
     Scenario,
     StreamRules,
 )
-from scripted import PATIENCE, Node, echo, events, fail, hang, ok
+from scripted import PATIENCE, Node, echo, events, fail, hang, ok, respond
 
 
 def start(client, call):
     if "block_on" in call:
         httpx.post(call["block_on"], json={}, timeout=PATIENCE)
 
-    options = {name: call[name] for name in ["timeout", "headers", "request_id", "first_sent_at"] if name in call}
+    options = {name: call[name] for name in ["timeout", "headers", "request_id", "first_sent_at", "wait"] if name in call}
     return getattr(client, call["method"])(**call.get("args", {}), **options)
+
+
+def to_plain(result: object) -> object:
+    """Gives a state without members the form that it has in TypeScript."""
+    is_state = isinstance(result, rpcnet.Unknown | rpcnet.Cancelled)
+    return {"state": type(result).__name__.lower()} if is_state else result
 
 
 def client_options(plan: dict) -> dict:
@@ -76,7 +82,7 @@ class Blocking(Rules, StreamRules, LongStreamRules, unittest.TestCase):
         outcome = {}
         try:
             if not call["method"].startswith("watch"):
-                return {"result": start(client, call)}
+                return {"result": to_plain(start(client, call))}
             for item in itertools.islice(start(client, call), call.get("take")):
                 outcome.setdefault("items", []).append(getattr(item, "name", item))
         except (rpcnet.RpcError, TypeError, ValueError) as error:
@@ -154,7 +160,7 @@ class Async(Rules, StreamRules, unittest.TestCase):
         outcome = {}
         try:
             if not call["method"].startswith("watch"):
-                return {"result": await start(client, call)}
+                return {"result": to_plain(await start(client, call))}
             async for item in start(client, call):
                 outcome.setdefault("items", []).append(getattr(item, "name", item))
                 if len(outcome["items"]) == call.get("take"):
@@ -218,6 +224,14 @@ class Names(Scenario, unittest.TestCase):
 
         paths = [urllib.parse.unquote(request.path) for request in node.requests]
         self.assertCountEqual(paths, [f"/api/Names/{name}" for name in names.NAMES])
+
+    def test_own_methods_keep_their_names_beside_start_and_status(self) -> None:
+        node = self.node(*[ok("")] * 4, respond(202, "{}"), ok({"state": "unknown"}))
+        with importlib.import_module("odd.verbs").VerbsClient(node.url) as client:
+            for name in ["start", "status", "place_start", "place_status", "place_start_", "place_status_"]:
+                getattr(client, name)(request_id="order-7")
+
+        self.assertEqual([request.path for request in node.requests], names.VERB_PATHS)
 
     def test_fields_and_arguments_keep_their_names(self):
         node = self.node(echo, ok(None), fail(422, "MethodError", "yes", error="__proto__"))

@@ -9,7 +9,7 @@ import urllib.parse
 
 import names
 from rules import REFUSED, LongStreamRules, Rules, Scenario, StreamRules
-from scripted import PATIENCE, Node, echo, events, hang, ok, steps
+from scripted import PATIENCE, Node, echo, events, hang, ok, respond, steps
 
 # Reads a plan per line. One process for all tests saves the start of Node.js.
 DRIVER = """
@@ -163,6 +163,18 @@ class Names(Scenario, unittest.TestCase):
 
         paths = [urllib.parse.unquote(request.path) for request in node.requests]
         self.assertCountEqual(paths, [f"/api/Names/{name}" for name in names.NAMES])
+
+    def test_own_methods_keep_their_names_beside_start_and_status(self) -> None:
+        script = """
+        const client = new (await import("./odd/verbs.js")).VerbsClient(process.argv[1]);
+        for (const name of ["start", "status", "placeStart", "placeStatus", "placeStart_", "placeStatus_"]) {
+          await client[name]({ requestId: "order-7" });
+        }
+        console.log(0);
+        """
+        node = self.node(*[ok("")] * 4, respond(202, "{}"), ok({"state": "unknown"}))
+        run(script, node.url)
+        self.assertEqual([request.path for request in node.requests], names.VERB_PATHS)
 
     def test_fields_and_arguments_keep_their_names(self):
         statements = """

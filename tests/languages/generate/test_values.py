@@ -6,6 +6,7 @@ import json
 import math
 import os
 import pathlib
+import typing
 import unittest
 from contextlib import aclosing, closing
 from decimal import Decimal
@@ -82,6 +83,27 @@ class Values(unittest.TestCase):
     def test_a_request_id_pays_once(self) -> None:
         receipt = self.client.pay(cents=5, request_id="order-7")
         self.assertEqual([self.client.pay(cents=5, request_id="order-7"), self.client.pay(cents=5)], [receipt, receipt + 1])
+
+    def test_a_started_request_has_a_typed_status(self) -> None:
+        self.assertEqual(self.client.order_status(request_id="absent", wait=60), rpcnet.Unknown())
+
+        status = self.client.order_status(request_id=self.client.order_start(id=2**64 - 1), wait=60)
+        assert isinstance(status, rpcnet.Succeeded)
+        self.assertEqual(typing.assert_type(status.result, int), 2**64 - 1)
+
+        status = self.client.order_status(request_id=self.client.order_start(id=2), wait=60)
+        assert isinstance(status, rpcnet.Failed) and isinstance(status.error, samples.FindErrorException)
+        self.assertEqual(status.error.error, "Locked")
+
+    def test_an_open_request_has_its_step(self) -> None:
+        async def wait_for_step() -> rpcnet.RequestStatus[int]:
+            async with samples.AsyncSamplesClient(URL, timeout=60) as client:
+                request_id = await client.order_start(id=1, product="backorder")
+                while (status := await client.order_status(request_id=request_id, wait=0.01)) == rpcnet.Open(None):
+                    pass
+                return status
+
+        self.assertEqual(asyncio.run(wait_for_step()), rpcnet.Open("restock"))
 
     def test_streams_end_or_fail(self) -> None:
         self.assertEqual(len(list(self.client.watch(count=200))), 200)

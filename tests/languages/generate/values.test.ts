@@ -75,6 +75,26 @@ test("a request id pays once", async () => {
   assert.equal(await client.pay({ cents: 5n }), receipt + 1n);
 });
 
+test("a started request has a typed status", async () => {
+  assert.deepEqual(await client.orderStatus({ requestId: "absent" }), { state: "unknown" });
+
+  const placed = await client.orderStatus({ requestId: await client.orderStart({ id: 2n ** 64n - 1n }), waitMs: 60_000 });
+  assert(placed.state === "succeeded");
+  assert.equal(placed.result + 1n, 2n ** 64n);
+
+  const locked = await client.orderStatus({ requestId: await client.orderStart({ id: 2n }), waitMs: 60_000 });
+  assert(locked.state === "failed" && locked.error instanceof FindErrorException);
+  assert.equal(locked.error.error, "Locked");
+});
+
+test("an open request has its step", async () => {
+  const query = { requestId: await client.orderStart({ id: 1n, product: "backorder" }), waitMs: 10 };
+
+  let status = await client.orderStatus(query);
+  while (status.state === "open" && status.step === null) status = await client.orderStatus(query);
+  assert.deepEqual(status, { state: "open", step: "restock" });
+});
+
 test("streams end or fail", async () => {
   const events = [];
   for await (const event of client.watch({ count: 200 })) events.push(event);

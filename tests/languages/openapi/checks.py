@@ -19,5 +19,5 @@ def before_call(_context, case, **_options):
 
 @schemathesis.check
 def is_not_rejected(_context, response, _case):
-    if response.status_code != 200:
+    if response.status_code not in (200, 202):
         assert response.json()["reason"] in VALID_REASONS, f"the port rejected the request: {response.text}"

@@ -78,6 +78,16 @@ test("the compiler and the port reject the same mistakes", async () => {
   }
 });
 
+test("the state of a started request selects its members", async () => {
+  const params = { header: { "Idempotency-Key": randomUUID() } };
+  const started = await client.POST("/api/Samples/order/start", { params, body: { id: 2 } });
+  assert.equal(started.response.status, 202);
+
+  const { data: status } = await client.POST("/api/Samples/order/status", { params, body: { wait_ms: 60_000 } });
+  assert(status?.state === "failed");
+  assert.equal(status.error.error, "Locked");
+});
+
 test("returns a stream as text", async () => {
   const { data } = await client.POST("/api/Samples/watch", { body: { count: 2 }, parseAs: "text" });
   assert.match(data ?? "", /"counted".*"counted".*event: end/s);

@@ -10,7 +10,12 @@ from pathlib import Path
 
 import httpx
 from samples_client import Client, models
-from samples_client.api.samples import samples_find, samples_watch
+from samples_client.api.samples import (
+    samples_find,
+    samples_order_start,
+    samples_order_status,
+    samples_watch,
+)
 
 URL = os.environ["SAMPLES_URL"]
 VALUES = json.loads((Path(__file__).parent.parent / "values.json").read_text(encoding="utf-8"))
@@ -89,6 +94,15 @@ class PythonClientTest(unittest.TestCase):
 
         maps = {"by_name": {"tea": 0.5, "rice": 1.0}, "by_number": {}, "by_id": {}, "by_position": {}}
         self.assertEqual(total_weight(self.call("Samples/echo_maps", {"value": maps}).parsed), 1.5)
+
+    def test_starts_a_request_and_reads_its_result(self) -> None:
+        key = str(uuid.uuid4())
+        samples_order_start.sync(client=self.client, body=models.SamplesOrderStartBody(id=7), idempotency_key=key)
+
+        query = models.SamplesOrderStatusBody(wait_ms=60_000)
+        status = samples_order_status.sync(client=self.client, body=query, idempotency_key=key)
+        assert isinstance(status, models.SamplesOrderStatusSucceeded)
+        self.assertEqual(status.result + 1, 8)
 
     def test_returns_a_stream_as_text(self):
         events = samples_watch.sync(client=self.client, body=models.SamplesWatchBody(count=2))

@@ -75,6 +75,15 @@ pub trait Samples {
     async fn fail(&self, message: String) -> Result<()>;
     /// Returns the number of the receipt, which starts at 1 and increases with each execution.
     async fn pay(&self, request_id: Uuid, cents: u64) -> Result<u64>;
+    /// Returns its id. The id 2 is locked, and an order for `backorder` stays open.
+    #[rpc(durable)]
+    async fn order(
+        &self,
+        ctx: Context,
+        request_id: Uuid,
+        id: u64,
+        product: Option<String>,
+    ) -> Result<u64, FindError>;
     /// Streams `count` events `counted`, whose totals descend from the largest `u64`.
     #[rpc(read)]
     async fn watch(&self, count: u8) -> Result<Streaming<Event>>;
@@ -187,6 +196,14 @@ impl Samples for SampleService {
 
     async fn pay(&self, _: Uuid, _: u64) -> Result<u64> {
         Ok(self.receipts.fetch_add(1, Relaxed) + 1)
+    }
+
+    async fn order(&self, ctx: Context, _: Uuid, id: u64, product: Option<String>) -> Result<u64, FindError> {
+        if product.as_deref() == Some("backorder") {
+            let restock = ctx.run_infallible_step("restock", |_| std::future::pending::<()>());
+            restock.await.map_err(|_| FindError::Locked)?;
+        }
+        if id == 2 { Err(ctx.final_error(FindError::Locked)) } else { Ok(id) }
     }
 
     async fn watch(&self, count: u8) -> Result<Streaming<Event>> {

@@ -7,19 +7,21 @@ import re
 import time
 import uuid
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from dataclasses import dataclass, replace
+from typing import Any, Generic, Literal, Required, TypedDict, TypeVar, cast
 
-from .codec import Codec, Mismatch, to_json
+from .codec import Codec, Mismatch, nullable, text, to_json
 from .errors import Executed, MethodError, RpcError
 from .history import History
 from .resume import HEADER, START, Resume, Resumption
+from .status import Cancelled, Failed, Open, RequestStatus, Succeeded, Unknown
 
 T = TypeVar("T")
 
 _EXECUTED: dict[object, Executed] = {"no": "no", "yes": "yes"}
 _OWN_HEADERS = {"content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms", HEADER}
 _CLOCK_SKEW_MAX = 60
+_SECONDS_MAX = 2_000_000
 
 
 class Options(TypedDict, total=False):
@@ -40,6 +42,15 @@ class KeyedOptions(Options, total=False):
     """Marks a retry of a `request_id` that another client has sent: the `time.time()` of its first attempt."""
 
 
+class StatusOptions(Options, total=False):
+    """The options of a query for the state of a durable request."""
+
+    request_id: Required[str | uuid.UUID]
+    """The idempotency key of the request."""
+    wait: float
+    """The seconds for which the query can wait while the request is open. They extend the default timeout."""
+
+
 @dataclass(frozen=True)
 class Method(Generic[T]):
     """The description of a method whose result, or whose items, have the type `T`."""
@@ -51,6 +62,18 @@ class Method(Generic[T]):
     timeout_ms: int | None = None
     error: tuple[type[MethodError], Codec] | None = None
     resume: Resume | None = None
+    verb: Literal["start", "status"] | None = None
+
+    def start(self) -> "Method[str]":
+        """Keeps `path`, so that a call and its start share the history of their request id."""
+        return cast("Method[str]", replace(self, verb="start"))
+
+    def status(self) -> "Method[RequestStatus[T]]":
+        """The timeout of the method is that of its run, and must not end a wait."""
+        return cast("Method[RequestStatus[T]]", replace(self, verb="status", retry="read", timeout_ms=None))
+
+    def url(self, node: str) -> str:
+        return f"{node}/api/{self.path}" + (f"/{self.verb}" if self.verb else "")
 
 
 def check_headers(headers: Mapping[str, str]) -> dict[str, str]:
@@ -62,8 +85,8 @@ def check_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def check_timeout(seconds: float | None) -> float | None:
-    if seconds is not None and not 0 < seconds <= 2_000_000:
-        raise ValueError(f"invalid time {seconds}: use more than 0 and at most 2000000 seconds")
+    if seconds is not None and not 0 < seconds <= _SECONDS_MAX:
+        raise ValueError(f"invalid time {seconds}: use more than 0 and at most {_SECONDS_MAX} seconds")
     return seconds
 
 
@@ -85,9 +108,17 @@ class Call(Generic[T]):
         headers: Mapping[str, str] | None = None,
         request_id: str | uuid.UUID | None = None,
         first_sent_at: float | None = None,
+        wait: float = 0,
     ) -> None:
         self.method = method
-        self.body = to_json(method.arguments.encode(arguments)).encode()
+        self.wait = check_timeout(wait or None) or 0
+
+        is_status = method.verb == "status"
+        if wait and not is_status:
+            raise TypeError(f"only the status of a durable method takes `wait`, and not {method.path}")
+
+        data = {"wait_ms": math.ceil(self.wait * 1000)} if is_status else method.arguments.encode(arguments)
+        self.body = to_json(data).encode()
         self.timeout = check_timeout(timeout) or (method.timeout_ms and method.timeout_ms / 1000)
 
         self.headers = check_headers(headers or {})
@@ -101,6 +132,11 @@ class Call(Generic[T]):
         if method.retry == "keyed":
             self.request_id = str(uuid.uuid4() if request_id is None else request_id).strip(" ")
             self.headers |= check_headers({"idempotency-key": self.request_id})
+        elif is_status:
+            if request_id is None:
+                raise TypeError(f"the status of {method.path} needs a `request_id`")
+            # It runs nothing, so a later call with this id is no retry.
+            self.headers |= check_headers({"idempotency-key": str(request_id)})
         elif request_id is not None:
             raise TypeError(f"{method.path} is not keyed, so it takes no `request_id`")
 
@@ -125,11 +161,32 @@ class Call(Generic[T]):
 
     def decode_result(self, body: bytes) -> T:
         try:
-            result: T = self.method.result.decode(json.loads(body))
+            result: T = self._decode(json.loads(body))
         except (Mismatch, ValueError, OverflowError, RecursionError) as cause:
             message = f"cannot decode the response: {cause}; generate the client again"
             raise self.error(message, "internal", "UndecodableResponse", "yes") from cause
         return result
+
+    def _decode(self, data: Any) -> Any:
+        match self.method.verb, data:
+            case None, _:
+                return self.method.result.decode(data)
+            case "start", _:
+                return self.request_id
+            case _, {"state": "unknown"}:
+                return Unknown()
+            case _, {"state": "open", "step": step}:
+                return Open(nullable(text).decode(step))
+            case _, {"state": "cancelled"}:
+                return Cancelled()
+            case _, {"state": "succeeded", "result": result}:
+                return Succeeded(self.method.result.decode(result))
+            case _, {"state": "failed", "error": failure}:
+                error = self.decode_error(to_json(failure).encode(), None, "yes")
+                if not isinstance(error, MethodError):
+                    raise error
+                return Failed(error)
+        raise Mismatch("unknown state")
 
     def decode_error(self, body: bytes, status: int | None, executed: str | None) -> RpcError:
         """Reads an error response, or the event that ends a stream."""

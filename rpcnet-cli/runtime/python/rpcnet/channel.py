@@ -91,6 +91,8 @@ class BaseClient:
 
     def _prepare(self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]) -> Call[T]:
         call = Call(method, arguments, **{**options, "headers": self._call_headers(options)})
+        if call.wait:
+            call.timeout = call.timeout or (self._timeout or _TIMEOUT_DEFAULT) + call.wait
         call.timeout = call.timeout or self._timeout
         return call
 
@@ -332,7 +334,7 @@ class BaseClient:
     async def _has_node(self, call: Call[T], url: str, limit: float) -> bool:
         """Returns whether a node runs behind any proxies. It rejects a `GET` without calling the method."""
         try:
-            response = await self._pool().get(f"{url}/api/{call.method.path}", headers=call.headers, timeout=limit)
+            response = await self._pool().get(call.method.url(url), headers=call.headers, timeout=limit)
             return not response.is_server_error
         except (httpx.RequestError, OSError):
             return False
@@ -350,7 +352,7 @@ class BaseClient:
 
         request = self._pool().build_request(
             "POST",
-            f"{url}/api/{call.method.path}",
+            call.method.url(url),
             content=call.body,
             headers=headers,
             timeout=httpx.Timeout(None, connect=min(_CONNECT_TIMEOUT, remaining / 2)),
@@ -361,7 +363,8 @@ class BaseClient:
             response = await self._pool().send(request, stream=True)
             self._responded_at[url] = time.monotonic()
 
-            is_result = response.status_code == 200 and accept in response.headers.get("content-type", "")
+            success = 202 if call.method.verb == "start" else 200
+            is_result = response.status_code == success and accept in response.headers.get("content-type", "")
             if is_result and call.headers.get(HEADER, START) != START and HEADER not in response.headers:
                 # The node has not checked the position, and may send the stream from its start.
                 await response.aclose()

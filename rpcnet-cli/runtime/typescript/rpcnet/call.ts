@@ -1,10 +1,11 @@
 // One call: its request, and the meaning of its responses.
 
-import { type Codec, unknown } from "./codec.js";
+import { type Codec, Mismatch, nullable, text, unknown } from "./codec.js";
 import { type Details, type Executed, MethodError, RpcError } from "./errors.js";
 import { History } from "./history.js";
 import { parse, stringify } from "./json.js";
 import { HEADER, type Resume, type Resumption, START } from "./resume.js";
+import type { RequestStatus } from "./status.js";
 
 const OWN_HEADERS = ["content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms", HEADER];
 const CLOCK_SKEW_MAX = 60_000;
@@ -27,15 +28,41 @@ export interface KeyedOptions extends Options {
   firstSentAt?: number | undefined;
 }
 
+/** The options of a query for the state of a durable request. */
+export interface StatusOptions extends Options {
+  /** The idempotency key of the request. */
+  requestId: string;
+  /** The time for which the query can wait while the request is open. It extends the default timeout. */
+  waitMs?: number | undefined;
+}
+
+/** The options that any call can have. */
+export type CallOptions = KeyedOptions & Pick<StatusOptions, "waitMs">;
+
 /** The description of a method. */
 export interface Method {
   path: string;
   arguments: Codec;
   result: Codec;
   retry?: "read" | "idempotent" | "keyed";
-  timeoutMs?: number;
+  timeoutMs?: number | undefined;
   error?: [new (message: string, details: Details, error: never) => MethodError, Codec];
   resume?: Resume;
+  verb?: "start" | "status";
+}
+
+/** Keeps `path`, so that a call and its start share the history of their request id. */
+export function startOf(method: Method): Method {
+  return { ...method, verb: "start" };
+}
+
+/** The timeout of the method is that of its run, and must not end a wait. */
+export function statusOf(method: Method): Method {
+  return { ...method, verb: "status", retry: "read", timeoutMs: undefined };
+}
+
+export function urlOf({ path, verb }: Method, node: string): string {
+  return `${node}/api/${path}${verb ? `/${verb}` : ""}`;
 }
 
 export function checkTimeout(milliseconds: number | undefined): number | undefined {
@@ -73,6 +100,7 @@ export class Call {
   readonly requestId: string | undefined;
   readonly signal: AbortSignal | undefined;
   readonly sentElsewhereAt: number;
+  readonly waitMs: number;
   /** Whether the program has passed the header `Authorization`. */
   readonly hasOwnAuthorization: boolean;
   body: string;
@@ -80,9 +108,11 @@ export class Call {
   history = new History();
   resumption: Resumption | undefined;
 
-  constructor(method: Method, args: object, options: KeyedOptions) {
+  constructor(method: Method, args: object, options: CallOptions) {
+    const isStatus = method.verb === "status";
     this.method = method;
-    this.body = stringify(method.arguments.encode(args));
+    this.waitMs = isStatus && options.waitMs !== 0 ? Math.ceil(checkTimeout(options.waitMs) ?? 0) : 0;
+    this.body = stringify(isStatus ? { wait_ms: BigInt(this.waitMs) } : method.arguments.encode(args));
     this.signal = options.signal;
     this.timeoutMs = checkTimeout(options.timeoutMs) ?? method.timeoutMs;
 
@@ -99,6 +129,10 @@ export class Call {
     if (method.retry === "keyed") {
       this.requestId = options.requestId ?? randomUuid();
       setHeader(this.headers, "idempotency-key", this.requestId);
+    } else if (isStatus) {
+      if (options.requestId === undefined) throw new TypeError(`the status of ${method.path} needs a \`requestId\``);
+      // It runs nothing, so a later call with this id is no retry.
+      setHeader(this.headers, "idempotency-key", options.requestId);
     } else if (options.requestId !== undefined) {
       throw new TypeError(`${method.path} is not keyed, so it takes no \`requestId\``);
     }
@@ -145,12 +179,28 @@ export class Call {
   }
 
   decodeResult(body: string): unknown {
+    if (this.method.verb === "start") return this.requestId;
+
     try {
-      return this.method.result.decode(parse(body));
+      return this.method.verb === "status" ? this.#decodeStatus(parse(body)) : this.method.result.decode(parse(body));
     } catch (cause) {
+      if (cause instanceof RpcError) throw cause;
       const message = `cannot decode the response: ${cause}; generate the client again`;
       throw this.error(message, "internal", "UndecodableResponse", "yes", cause);
     }
+  }
+
+  #decodeStatus(data: unknown): RequestStatus<unknown> {
+    const { state, step, result, error: failure } = Object(data);
+
+    if (state === "unknown" || state === "cancelled") return { state };
+    if (state === "open") return { state, step: nullable(text).decode(step) as string | null };
+    if (state === "succeeded") return { state, result: this.method.result.decode(result) };
+    if (state !== "failed") throw new Mismatch("unknown state");
+
+    const error = this.decodeError(stringify(failure), undefined, "yes");
+    if (!(error instanceof MethodError)) throw error;
+    return { state, error };
   }
 
   /** Reads an error response, or the event that ends a stream. */
@@ -164,8 +214,8 @@ export class Call {
 
     const textOr = (value: unknown, fallback: string) => (typeof value === "string" ? value : fallback);
     const prefix = `${this.method.path}: `;
-    const text = textOr(fields.message, `unexpected response with status ${status}`);
-    const message = text.startsWith(prefix) ? text : prefix + text;
+    const received = textOr(fields.message, `unexpected response with status ${status}`);
+    const message = received.startsWith(prefix) ? received : prefix + received;
     const details = this.#identify({
       code: textOr(fields.code, "unknown"),
       reason: textOr(fields.reason, "Unspecified"),

@@ -1,6 +1,6 @@
 // Sends calls to a list of nodes.
 
-import { Call, checkTimeout, type KeyedOptions, type Method, setHeader } from "./call.js";
+import { Call, type CallOptions, checkTimeout, type KeyedOptions, type Method, setHeader, urlOf } from "./call.js";
 import { MethodError, RpcError } from "./errors.js";
 import { type Events, raceMove, readEvents, type StreamEvent } from "./events.js";
 import { Histories } from "./history.js";
@@ -82,7 +82,7 @@ export class Channel {
     this.#options = options;
   }
 
-  async call<T>(method: Method, args: object, options: KeyedOptions = {}): Promise<T> {
+  async call<T>(method: Method, args: object, options: CallOptions = {}): Promise<T> {
     const call = await this.#prepare(method, args, options);
     call.timeoutMs ??= TIMEOUT_DEFAULT;
 
@@ -205,10 +205,10 @@ export class Channel {
     throw call.error(`cannot resume the stream: ${error.message}`, error.code, error.reason, "yes", error);
   }
 
-  async #prepare(method: Method, args: object, options: KeyedOptions): Promise<Call> {
+  async #prepare(method: Method, args: object, options: CallOptions): Promise<Call> {
     const { headers, timeoutMs } = this.#options;
     const call = new Call(method, args, { ...options, headers: { ...headers, ...options.headers } });
-    call.timeoutMs ??= timeoutMs;
+    call.timeoutMs ??= call.waitMs > 0 ? (timeoutMs ?? TIMEOUT_DEFAULT) + call.waitMs : timeoutMs;
 
     await this.#authorize(call);
     return call;
@@ -224,7 +224,7 @@ export class Channel {
 
   #respond(call: Call, accept: Attempt["accept"], signal = call.signal): Promise<Success> {
     // `Headers` has removed the spaces around the id.
-    const key = call.headers.get("idempotency-key") ?? undefined;
+    const key = call.requestId && (call.headers.get("idempotency-key") ?? undefined);
     return this.#histories.open(call.method.path, key, (history) => {
       history.addDoubt(call.sentElsewhereAt);
       call.history = history;
@@ -377,7 +377,7 @@ export class Channel {
   async #hasNode({ method, headers }: Call, node: Node, limit: number): Promise<boolean> {
     try {
       const init: RequestInit = { headers, signal: AbortSignal.timeout(Math.ceil(limit)), redirect: "manual", cache: "no-store" };
-      const response = await (this.#options.fetch ?? fetch)(`${node.url}/api/${method.path}`, init);
+      const response = await (this.#options.fetch ?? fetch)(urlOf(method, node.url), init);
       await response.text();
       return response.status < 500;
     } catch {
@@ -397,7 +397,7 @@ export class Channel {
     if (call.requestId && age !== undefined) headers.set("rpcnet-retry-age-ms", `${Math.ceil(age)}`);
 
     try {
-      const response = await (this.#options.fetch ?? fetch)(`${node.url}/api/${call.method.path}`, {
+      const response = await (this.#options.fetch ?? fetch)(urlOf(call.method, node.url), {
         method: "POST",
         headers,
         body: call.body,
@@ -409,7 +409,8 @@ export class Channel {
       });
       this.#respondedAt.set(node.url, performance.now());
 
-      const isResult = response.status === 200 && response.headers.get("content-type")?.includes(accept);
+      const success = call.method.verb === "start" ? 202 : 200;
+      const isResult = response.status === success && response.headers.get("content-type")?.includes(accept);
       const body = isResult && accept === "text/event-stream" ? "" : await response.text();
       if (isResult) {
         const error = call.checkContinuation(response);

@@ -8,12 +8,13 @@ use std::{
 use rpcnet::{
     CallKind, Idempotency,
     schema::plain::{Form, Member, NamedType, PlainMethod, Shape},
+    workspace::Verb,
 };
 
 use super::{
     Language,
     codecs::Codecs,
-    service::{Service, TypeNames, is_optional, retry_rule},
+    service::{MethodNames, Service, TypeNames, is_optional, retry_rule},
     syntax::{distinct, indented, list, quoted, snake_case, unique_names, visible},
 };
 
@@ -31,6 +32,7 @@ pub(super) const LANGUAGE: Language = Language {
         ("history", include_str!("../../../runtime/python/rpcnet/history.py")),
         ("resume", include_str!("../../../runtime/python/rpcnet/resume.py")),
         ("retries", include_str!("../../../runtime/python/rpcnet/retries.py")),
+        ("status", include_str!("../../../runtime/python/rpcnet/status.py")),
     ],
     package_file: Some("__init__.py"),
     reserved_modules: RESERVED,
@@ -58,7 +60,7 @@ pub(super) const SHARED: &str = "_shared";
 struct Module<'s> {
     service: &'s Service,
     names: TypeNames<'s>,
-    method_names: Vec<String>,
+    methods: Vec<MethodNames<'s>>,
     /// The names of all fields and methods. In its class, such a name hides a built-in type.
     attributes: BTreeSet<String>,
     imports: RefCell<BTreeSet<&'static str>>,
@@ -76,7 +78,7 @@ fn module(service: &Service) -> String {
         module.definition(&start, name, &named.form) + "\n"
     });
     parts.push(codecs.collect());
-    parts.push(module.methods().map(|(name, path, method)| module.description(name, path, method)).collect());
+    parts.push(module.methods.iter().map(|names| module.description(names)).collect());
     parts.retain(|part| !part.is_empty());
 
     file(&module.header(), &parts)
@@ -116,22 +118,15 @@ impl<'s> Module<'s> {
         let names =
             service.type_names(&[RESERVED_TYPES, &[clients[0].as_str(), clients[1].as_str()]].concat());
 
-        let methods = service.methods.keys().map(String::as_str);
-        let method_names =
-            unique_names(methods, |name| snake_case(name, "call"), &[RESERVED, &["close"]].concat());
+        let methods = service.method_names(snake_case, &[RESERVED, &["close"]].concat());
 
-        let mut attributes = BTreeSet::from_iter(method_names.iter().cloned());
+        let mut attributes = BTreeSet::from_iter(methods.iter().map(|names| names.call.clone()));
         for named in service.types.values() {
             if let Form::Object { members, .. } = &named.form {
                 attributes.extend(member_names(members, &[]));
             }
         }
-        Self { service, names, method_names, attributes, imports: RefCell::default() }
-    }
-
-    fn methods(&self) -> impl Iterator<Item = (&str, String, &PlainMethod)> {
-        let methods = self.method_names.iter().zip(&self.service.methods);
-        methods.map(|(identifier, (name, method))| (identifier.as_str(), self.service.path(name), method))
+        Self { service, names, methods, attributes, imports: RefCell::default() }
     }
 
     fn declarations(&self) -> Vec<String> {
@@ -304,15 +299,28 @@ impl<'s> Module<'s> {
 
     fn client(&self, is_async: bool) -> String {
         let prefix = if is_async { "Async" } else { "" };
-        let methods = self.methods().map(|(name, _, method)| self.method(name, method, is_async));
+        let methods = self
+            .methods
+            .iter()
+            .flat_map(|names| names.all().map(move |(verb, name)| self.method(name, names, verb, is_async)));
 
         let body = body([docstring(&self.service.docs)].into_iter().chain(methods));
         format!("class {prefix}{}(rpcnet.{prefix}Client):\n{body}", self.service.client_name())
     }
 
-    fn method(&self, name: &str, method: &PlainMethod, is_async: bool) -> String {
-        let names = argument_names(method);
-        let options = if method.idempotency == Idempotency::Keyed { "KeyedOptions" } else { "Options" };
+    fn method(
+        &self,
+        name: &str,
+        method_names: &MethodNames<'_>,
+        verb: Option<Verb>,
+        is_async: bool,
+    ) -> String {
+        let method = method_names.method;
+        let (names, options) = match (verb, method.idempotency) {
+            (Some(Verb::Status), _) => (Vec::new(), "StatusOptions"),
+            (_, Idempotency::Keyed) => (argument_names(method), "KeyedOptions"),
+            _ => (argument_names(method), "Options"),
+        };
         // No argument has this name, because `snake_case` and `unique_names` end a name with at most one underscore.
         let options_name = if names.iter().any(|name| name == "options") { "options__" } else { "options" };
 
@@ -322,7 +330,14 @@ impl<'s> Module<'s> {
             .extend(names.iter().zip(&method.arguments).map(|(name, member)| self.parameter(name, member)));
         parameters.push(format!("**{options_name}: {}[rpcnet.{options}]", self.import("typing", "Unpack")));
 
-        let result = self.annotation(&method.result);
+        let (description, result) = (format!("_{}", method_names.call), self.annotation(&method.result));
+        let (description, result) = match verb {
+            None => (description, result),
+            Some(Verb::Start) => (format!("{description}.start()"), self.builtin("str")),
+            Some(Verb::Status) => {
+                (format!("{description}.status()"), format!("rpcnet.RequestStatus[{result}]"))
+            }
+        };
         let (keyword, result, call) = match (method.kind == CallKind::ServerStreaming, is_async) {
             (false, false) => ("def", result, "self._call"),
             (false, true) => ("async def", result, "await self._call"),
@@ -330,13 +345,12 @@ impl<'s> Module<'s> {
             (true, true) => ("def", format!("AsyncGenerator[{result}, None]"), "self._stream"),
         };
 
-        let mut docs = method.docs.clone();
-        if let Some(error) = &method.error {
-            docs += &format!("\n\nRaises `{}` with the error of the method.", self.names.exceptions[error]);
-        }
+        let exception = method.error.as_ref().map(|error| &self.names.exceptions[error]);
+        let docs = method_names
+            .docs(verb, exception.map(|name| format!("Raises `{name}` with the error of the method.")));
 
         let entries = Vec::from_iter(names.iter().map(|name| format!("\"{name}\": {name}")));
-        let arguments = [format!("_{name}"), list("{", &entries, "}", INDENT), options_name.to_owned()];
+        let arguments = [description, list("{", &entries, "}", INDENT), options_name.to_owned()];
         let statement = list(&format!("return {call}("), &arguments, ")", INDENT);
 
         let signature = list(&format!("{keyword} {name}("), &parameters, &format!(") -> {result}:"), INDENT);
@@ -344,7 +358,7 @@ impl<'s> Module<'s> {
     }
 
     /// Returns the constant that describes a method to the runtime.
-    fn description(&self, name: &str, path: String, method: &PlainMethod) -> String {
+    fn description(&self, MethodNames { method, path, call: name, .. }: &MethodNames<'_>) -> String {
         // An argument that is `None` is left out, so that an older server without it accepts the call.
         let names = argument_names(method);
         let members = names.iter().zip(&method.arguments);
@@ -352,7 +366,7 @@ impl<'s> Module<'s> {
         let members = Vec::from_iter(["dict".to_owned()].into_iter().chain(members));
 
         let mut fields =
-            vec![quoted(&path), list("codec.record(", &members, ")", INDENT), self.codec(&method.result)];
+            vec![quoted(path), list("codec.record(", &members, ")", INDENT), self.codec(&method.result)];
         fields.extend(retry_rule(method).map(|rule| format!("retry=\"{rule}\"")));
         fields.extend(method.timeout_ms.map(|timeout| format!("timeout_ms={timeout}")));
         if let Some(resume) = self.service.resume(method) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rpcnet::{
     CallKind, Idempotency,
     schema::plain::{Form, Member, NamedType, PlainMethod, PlainService, Shape},
-    workspace::ResumeMark,
+    workspace::{ResumeMark, Verb},
 };
 
 use super::syntax::{pascal_case, path_segment, unique_names};
@@ -22,6 +22,41 @@ pub(super) struct Service {
     pub(super) shared: BTreeMap<String, String>,
     /// A message for each method that a client cannot call, or whose stream it cannot resume.
     pub(super) left_out: Vec<String>,
+}
+
+/// The identifiers of a method in its client.
+pub(super) struct MethodNames<'s> {
+    pub(super) method: &'s PlainMethod,
+    /// The path below `/api`.
+    pub(super) path: String,
+    pub(super) call: String,
+    /// The `start` and the `status` of a durable method.
+    verbs: Vec<(Verb, String)>,
+}
+
+impl MethodNames<'_> {
+    /// Returns the identifier of the call, and that of each verb.
+    pub(super) fn all(&self) -> impl Iterator<Item = (Option<Verb>, &str)> {
+        let verbs = self.verbs.iter().map(|(verb, name)| (Some(*verb), name.as_str()));
+        [(None, self.call.as_str())].into_iter().chain(verbs)
+    }
+
+    /// Returns the comment of the call or of a verb. `error` is the sentence about the exception of the call.
+    pub(super) fn docs(&self, verb: Option<Verb>, error: Option<String>) -> String {
+        let call = &self.call;
+        match (verb, error) {
+            (None, None) => self.method.docs.clone(),
+            (None, Some(error)) => format!("{}\n\n{error}", self.method.docs),
+            (Some(Verb::Start), _) => {
+                format!(
+                    "Stores a request of `{call}`, which the workers then finish. Returns its request id."
+                )
+            }
+            (Some(Verb::Status), _) => {
+                format!("Returns the state of a request of `{call}`, and starts nothing.")
+            }
+        }
+    }
 }
 
 /// The `#[rpc(resume)]` of a method, with the names in JSON.
@@ -106,9 +141,28 @@ impl Service {
         format!("{}Client", pascal_case(&self.name, "Service"))
     }
 
-    /// Returns the path of a method below `/api`.
-    pub(super) fn path(&self, method: &str) -> String {
-        format!("{}/{}", path_segment(&self.name), path_segment(method))
+    /// Names the verbs last, so that a method such as `place_start` keeps its identifier.
+    pub(super) fn method_names(
+        &self,
+        convert: fn(&str, &str) -> String,
+        reserved: &[&str],
+    ) -> Vec<MethodNames<'_>> {
+        let convert = |name: &str| convert(name, "call");
+        let calls = unique_names(self.methods.keys().map(String::as_str), convert, reserved);
+
+        let durable = self.methods.iter().filter(|(_, method)| method.durable);
+        let verbs = durable.flat_map(|(name, _)| Verb::ALL.map(|verb| format!("{name}_{}", verb.as_str())));
+        let verbs = Vec::from_iter(verbs);
+        let taken = Vec::from_iter(reserved.iter().copied().chain(calls.iter().map(String::as_str)));
+        let mut verbs = unique_names(verbs.iter().map(String::as_str), convert, &taken).into_iter();
+
+        let names = self.methods.iter().zip(calls).map(|((name, method), call)| MethodNames {
+            method,
+            path: format!("{}/{}", path_segment(&self.name), path_segment(name)),
+            call,
+            verbs: if method.durable { Verb::ALL.into_iter().zip(&mut verbs).collect() } else { Vec::new() },
+        });
+        names.collect()
     }
 
     pub(super) fn type_names(&self, reserved: &[&str]) -> TypeNames<'_> {

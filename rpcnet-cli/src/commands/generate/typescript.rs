@@ -2,14 +2,15 @@
 
 use rpcnet::{
     CallKind, Idempotency,
-    schema::plain::{Form, Member, NamedType, PlainMethod, Shape},
+    schema::plain::{Form, Member, NamedType, Shape},
+    workspace::Verb,
 };
 
 use super::{
     Language,
     codecs::Codecs,
-    service::{Service, TypeNames, is_optional, retry_rule},
-    syntax::{camel_case, distinct, indented, list, quoted, unique_names, visible},
+    service::{MethodNames, Service, TypeNames, is_optional, retry_rule},
+    syntax::{camel_case, distinct, indented, list, quoted, visible},
 };
 
 pub(super) const LANGUAGE: Language = Language {
@@ -26,6 +27,7 @@ pub(super) const LANGUAGE: Language = Language {
         ("json", include_str!("../../../runtime/typescript/rpcnet/json.ts")),
         ("resume", include_str!("../../../runtime/typescript/rpcnet/resume.ts")),
         ("retries", include_str!("../../../runtime/typescript/rpcnet/retries.ts")),
+        ("status", include_str!("../../../runtime/typescript/rpcnet/status.ts")),
         ("wait", include_str!("../../../runtime/typescript/rpcnet/wait.ts")),
     ],
     package_file: None,
@@ -59,27 +61,23 @@ fn module(service: &Service) -> String {
     let module =
         Module { service, names: service.type_names(&[RESERVED_TYPES, &[client.as_str()]].concat()) };
 
-    let names = service.methods.keys().map(String::as_str);
-    let names = unique_names(names, |name| camel_case(name, "call"), RESERVED_METHODS);
-    let methods = || names.iter().zip(&service.methods);
+    let methods = service.method_names(camel_case, RESERVED_METHODS);
 
-    let codec = if names.is_empty() { "" } else { "import * as codec from \"./rpcnet/codec.js\";\n" };
+    let codec = if methods.is_empty() { "" } else { "import * as codec from \"./rpcnet/codec.js\";\n" };
     let mut parts = vec![format!("\n{codec}import * as rpcnet from \"./rpcnet/index.js\";\n")];
 
     parts.extend(service.types.iter().map(|(name, named)| module.declaration(name, named)));
     parts.extend(module.names.exceptions.iter().map(|(error, name)| {
         format!("export class {name} extends rpcnet.MethodError<{}> {{}}\n", module.annotation(error))
     }));
-    parts.push(module.client(methods().map(|(name, (_, method))| module.method(name, method))));
+    parts.push(module.client(&methods));
 
     let codecs = service.types.iter().map(|(name, named)| {
         let start = format!("const _{}: codec.Codec = ", module.names.types[name.as_str()]);
         module.definition(&start, name, &named.form) + ";\n"
     });
     parts.push(codecs.collect());
-    parts.push(
-        methods().map(|(identifier, (name, method))| module.description(identifier, name, method)).collect(),
-    );
+    parts.push(methods.iter().map(|names| module.description(names)).collect());
 
     parts.retain(|part| !part.is_empty());
     parts.join("\n")
@@ -156,7 +154,7 @@ impl Module<'_> {
         indented(INDENT, if lines.is_empty() { "[key: string]: never;\n" } else { &lines })
     }
 
-    fn client(&self, methods: impl Iterator<Item = String>) -> String {
+    fn client(&self, methods: &[MethodNames<'_>]) -> String {
         let start = "\
 readonly #channel: rpcnet.Channel;
 
@@ -165,6 +163,9 @@ constructor(nodes: string | readonly string[], options?: rpcnet.ClientOptions) {
   this.#channel = new rpcnet.Channel(nodes, options);
 }
 ";
+        let methods = methods
+            .iter()
+            .flat_map(|names| names.all().map(move |(verb, name)| self.method(name, names, verb)));
         let methods = Vec::from_iter(methods);
         let docs = comment(&self.service.docs);
         let name = self.service.client_name();
@@ -178,39 +179,52 @@ constructor(nodes: string | readonly string[], options?: rpcnet.ClientOptions) {
         )
     }
 
-    fn method(&self, name: &str, method: &PlainMethod) -> String {
+    fn method(&self, name: &str, names: &MethodNames<'_>, verb: Option<Verb>) -> String {
+        let method = names.method;
+        let has_arguments = !method.arguments.is_empty() && verb != Some(Verb::Status);
+
         let mut parameters = Vec::new();
-        if !method.arguments.is_empty() {
+        if has_arguments {
             let properties = Vec::from_iter(method.arguments.iter().map(|argument| self.property(argument)));
             let default = if method.arguments.iter().all(is_optional) { " } = {}" } else { " }" };
             parameters.push(list("args: { ", &properties, default, INDENT));
         }
-        let options = if method.idempotency == Idempotency::Keyed { "KeyedOptions" } else { "Options" };
-        parameters.push(format!("options?: rpcnet.{options}"));
+        let options = match (verb, method.idempotency) {
+            (Some(Verb::Status), _) => "options: rpcnet.StatusOptions",
+            (_, Idempotency::Keyed) => "options?: rpcnet.KeyedOptions",
+            _ => "options?: rpcnet.Options",
+        };
+        parameters.push(options.to_owned());
 
-        let result = self.annotation(&method.result);
+        let (description, result) = (format!("_{}", names.call), self.annotation(&method.result));
+        let (description, result) = match verb {
+            None => (description, result),
+            Some(Verb::Start) => (format!("rpcnet.startOf({description})"), "string".to_owned()),
+            Some(Verb::Status) => {
+                (format!("rpcnet.statusOf({description})"), format!("rpcnet.RequestStatus<{result}>"))
+            }
+        };
         let (result, call) = match method.kind {
             CallKind::ServerStreaming => (format!("AsyncGenerator<{result}, void>"), "stream"),
             _ => (format!("Promise<{result}>"), "call"),
         };
 
-        let mut docs = method.docs.clone();
-        if let Some(error) = &method.error {
-            docs += &format!("\n\nThrows `{}` with the error of the method.", self.names.exceptions[error]);
-        }
+        let exception = method.error.as_ref().map(|error| &self.names.exceptions[error]);
+        let docs =
+            names.docs(verb, exception.map(|name| format!("Throws `{name}` with the error of the method.")));
 
         let signature = list(&format!("{name}("), &parameters, &format!("): {result} {{"), INDENT);
-        let arguments = if method.arguments.is_empty() { "{}" } else { "args" };
+        let arguments = if has_arguments { "args" } else { "{}" };
         format!(
-            "{}{signature}\n  return this.#channel.{call}(_{name}, {arguments}, options);\n}}\n",
+            "{}{signature}\n  return this.#channel.{call}({description}, {arguments}, options);\n}}\n",
             comment(&docs)
         )
     }
 
     /// Returns the constant that describes a method to the runtime.
-    fn description(&self, identifier: &str, name: &str, method: &PlainMethod) -> String {
+    fn description(&self, MethodNames { method, path, call: name, .. }: &MethodNames<'_>) -> String {
         let mut fields = vec![
-            format!("path: {}", quoted(&self.service.path(name))),
+            format!("path: {}", quoted(path)),
             self.record("arguments: ", name, &method.arguments, None),
             format!("result: {}", self.codec(&method.result)),
         ];
@@ -229,7 +243,7 @@ constructor(nodes: string | readonly string[], options?: rpcnet.ClientOptions) {
             fields.push(format!("error: [{}, {}]", self.names.exceptions[error], self.codec(error)));
         }
 
-        list(&format!("const _{identifier}: rpcnet.Method = {{ "), &fields, " };", INDENT) + "\n"
+        list(&format!("const _{name}: rpcnet.Method = {{ "), &fields, " };", INDENT) + "\n"
     }
 }
 
