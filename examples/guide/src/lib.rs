@@ -50,6 +50,7 @@ mod renaming;
 mod requests;
 mod resume;
 mod return_types;
+mod status;
 #[cfg(unix)]
 mod steps;
 mod streams;
@@ -60,6 +61,7 @@ mod threats;
 mod tls;
 mod transports;
 mod tuning;
+mod undo;
 mod unit_test;
 mod versions;
 mod worker;
