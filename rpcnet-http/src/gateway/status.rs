@@ -26,18 +26,18 @@ pub(super) fn read_wait(message: &[u8], timeout: Option<Duration>) -> Result<Dur
         wait_ms: Option<Millis>,
     }
 
-    /// As in all plain JSON, an integer can be a decimal string.
+    /// As in all plain JSON, an integer can be `5.0` or a decimal string.
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Millis {
-        Number(u32),
+        Number(f64),
         Text(String),
     }
 
     let query = serde_json::from_slice::<Query>(&message[plain_json::PREFIX.len()..]).ok();
     let millis = query.and_then(|query| match query.wait_ms {
         None => Some(0),
-        Some(Millis::Number(millis)) => Some(millis),
+        Some(Millis::Number(number)) => number.to_string().parse::<u32>().ok(),
         Some(Millis::Text(text)) => text.parse().ok(),
     });
     let Some(millis) = millis else {

@@ -21,6 +21,7 @@ use crate::{
     test_server::{ANY_PORT, HttpResponse, get, request, with_tokens},
 };
 
+const CLUSTER: &str = "shop";
 const ANN: &str = "Authorization: Bearer a";
 const BOB: &str = "Authorization: Bearer b";
 const KEY: &str = "Idempotency-Key: order-7";
@@ -124,11 +125,18 @@ impl Worker {
         let desk = Desk { warehouse: Arc::new(Semaphore::new(0)), runs: Arc::default() };
         let http = http.bind(ANY_PORT).await.unwrap();
 
-        let server =
-            Server::builder().store(TestStore::new("orders")).service(OrdersServer::new(desk.clone()));
+        let server = Server::builder()
+            .cluster_name(CLUSTER)
+            .store(TestStore::new(CLUSTER))
+            .service(OrdersServer::new(desk.clone()));
         let server = server.http(&http).bind(ANY_PORT).await.unwrap();
-        let node =
-            ClusterMembership::builder().advertise(server.local_addr()).http(&http).join().await.unwrap();
+        let node = ClusterMembership::builder()
+            .cluster_name(CLUSTER)
+            .advertise(server.local_addr())
+            .http(&http)
+            .join()
+            .await
+            .unwrap();
 
         tokio::spawn(server.serve());
         Self { desk, http, node }
@@ -136,7 +144,8 @@ impl Worker {
 
     async fn start_gateway(&self, http: HttpServerBuilder, schema: Schema) -> HttpServer {
         let http = http.forwarded_services(schema).bind(ANY_PORT).await.unwrap();
-        let node = ClusterMembership::builder().seeds([self.node.local_addr()]).http(&http);
+        let node =
+            ClusterMembership::builder().cluster_name(CLUSTER).seeds([self.node.local_addr()]).http(&http);
 
         node.join().await.unwrap().joined().await;
         http
@@ -302,7 +311,12 @@ async fn a_wrong_request_gets_its_cause_and_starts_nothing() {
         }
 
         request(http, "GET /api/Orders/place/status", &[ANN, KEY], b"").await.assert(405, "allow: POST");
-        assert_eq!(status(http, &[ANN, KEY], r#"{"wait_ms": "5"}"#).await["state"], "unknown");
+        for wait in [r#""5""#, "5.0", "1e3"] {
+            assert_eq!(
+                status(http, &[ANN, KEY], &format!(r#"{{"wait_ms": {wait}}}"#)).await["state"],
+                "unknown"
+            );
+        }
         assert_eq!(desk.runs.load(Relaxed), 0);
     })
     .await;
@@ -325,6 +339,19 @@ async fn a_worker_without_the_verbs_does_not_run_the_call() {
         assert!(!response.body.contains("127.0.0.1"), "{response:?}");
     }
     assert_eq!(worker.desk.runs.load(Relaxed), 0);
+}
+
+#[tokio::test]
+async fn the_timeout_of_a_method_applies_to_its_start_but_not_to_its_status() {
+    let mut schema = Schema::of::<OrdersClient>();
+    let methods = &mut schema.services.get_mut("Orders").unwrap().methods;
+    methods.get_mut("place").unwrap().timeout_ms = Some(0);
+
+    let worker = Worker::start(with_tokens()).await;
+    let gateway = worker.start_gateway(with_tokens(), schema).await;
+
+    post(&gateway, "place/start", &[ANN, KEY], "[5]").await.assert(504, "rpcnet-executed: no");
+    assert_eq!(status(&gateway, &[ANN, KEY], WAIT).await, json!({ "state": "unknown" }));
 }
 
 #[tokio::test]
