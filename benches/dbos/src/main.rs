@@ -35,8 +35,14 @@ use self::{
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// The steps and the number of callers of each comparison.
-const ROWS: [(Steps, usize); 4] =
-    [(Steps::Local, 1), (Steps::Local, 32), (Steps::Keyed, 1), (Steps::Keyed, 32)];
+const ROWS: [(Steps, usize); 6] = [
+    (Steps::Local, 1),
+    (Steps::Local, 32),
+    (Steps::Keyed, 1),
+    (Steps::Keyed, 32),
+    (Steps::Started, 1),
+    (Steps::Started, 32),
+];
 
 /// After this time, the pools have opened their connections.
 const WARM_UP: Duration = Duration::from_secs(1);

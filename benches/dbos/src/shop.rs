@@ -1,12 +1,15 @@
 //! The same order in both systems.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use dbos::{Config, DBOS, RunOptions, WorkflowRef};
-use rpcnet::{Channel, Context, Server, prelude::Uuid, rpc_trait};
+use dbos::{Config, DBOS, RunOptions, StartOptions, WorkflowRef};
+use rpcnet::{Channel, Context, RequestStatus, Server, prelude::Uuid, rpc_trait};
 use rpcnet_postgres::{PostgresSettings, PostgresStore};
 
 use crate::ledger::{LEDGER, STEPS};
+
+/// No order of a valid measurement takes this long.
+const RESULT_WAIT: Duration = Duration::from_secs(5);
 
 /// The work of the steps of an order.
 #[derive(Debug, Clone, Copy)]
@@ -15,6 +18,10 @@ pub(crate) enum Steps {
     Local,
     /// Each step calls a second service, which records its result. In DBOS, that is a child workflow.
     Keyed,
+    /// As `Local`, but the caller starts the order, and then waits for its result.
+    ///
+    /// RpcNet makes two calls, and reads the result from the database. The handle of DBOS gets it from a task of the same process.
+    Started,
 }
 
 #[rpc_trait]
@@ -134,20 +141,34 @@ impl Shop {
                 let result = match steps {
                     Steps::Local => client.place(key, order).await,
                     Steps::Keyed => client.place_with_calls(key, order).await,
+                    Steps::Started => return start_and_wait(client, key, order).await,
                 };
                 Ok(result.map_err(|error| error.to_string())?)
             }
             Self::Dbos { local, keyed, .. } => {
-                let workflow = match steps {
-                    Steps::Local => local,
-                    Steps::Keyed => keyed,
-                };
-
                 let key = key.to_string();
                 let options = RunOptions { workflow_id: Some(&key), ..RunOptions::default() };
-                Ok(workflow.run_with(order, options).await?)
+
+                Ok(match steps {
+                    Steps::Local => local.run_with(order, options).await?,
+                    Steps::Keyed => keyed.run_with(order, options).await?,
+                    Steps::Started => {
+                        let handle = local.start_with(order, StartOptions::from(options)).await?;
+                        handle.result().await?
+                    }
+                })
             }
         }
+    }
+}
+
+async fn start_and_wait(client: &CheckoutClient, key: Uuid, order: usize) -> crate::Result<usize> {
+    client.start().place(key, order).await.map_err(|error| error.to_string())?;
+
+    let status = client.status_within(RESULT_WAIT).place(key).await.map_err(|error| error.to_string())?;
+    match status {
+        RequestStatus::Finished(Ok(sum)) => Ok(sum),
+        status => Err(format!("order {order} has the status {status:?}").into()),
     }
 }
 
