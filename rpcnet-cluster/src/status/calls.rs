@@ -112,6 +112,13 @@ impl CallSummary {
         (evidence >= CALLS_MIN).then_some(is_failing)
     }
 
+    /// Returns whether the handler has returned most of the errors, and the others are too few for a failing method.
+    pub fn has_only_app_errors(&self) -> bool {
+        let mut others = self.clone();
+        others.failures.remove("APP_ERROR");
+        self.main_fault() == Some("APP_ERROR") && others.is_failing() != Some(true)
+    }
+
     /// Returns the number of calls.
     pub fn calls(&self) -> u64 {
         // A stream can fail in a later period than that of its call.

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, MethodEjection, Problem, ServerStatus, Severity,
-    diagnosis::{ejected, failing_method, list_names, long_queue, open_requests, store_problem},
+    diagnosis::{ejected, failing_method, list_names, long_queue, open_requests},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -22,7 +22,7 @@ use super::{
 pub struct CallTree {
     /// Each method is followed by those that it calls, unless it has an earlier row.
     pub methods: Vec<MethodRow>,
-    /// Errors before warnings, and then the deepest first.
+    /// By their [rank](Problem::rank), and then the deepest first.
     #[serde(rename = "problems")]
     pub causes: Vec<Cause>,
     /// The deepest method that takes most of the time of the first ones. `None` if none of those is measured.
@@ -30,6 +30,9 @@ pub struct CallTree {
     /// Whether further calls are unlikely to change the result.
     #[serde(skip)]
     pub(super) is_conclusive: bool,
+    /// Whether the methods have had no calls, and their workers run none.
+    #[serde(skip)]
+    pub(super) is_idle: bool,
 }
 
 /// A method in a [`CallTree`].
@@ -43,8 +46,11 @@ pub struct MethodRow {
     pub state: MethodState,
     /// Its calls, in words.
     pub text: String,
+    /// Whether it fails, but only with errors that its handler returns.
     #[serde(skip)]
-    has_calls: bool,
+    pub has_only_app_errors: bool,
+    #[serde(skip)]
+    pub(super) has_calls: bool,
 }
 
 /// The part of a method in a failure.
@@ -73,9 +79,19 @@ pub struct Cause {
     pub problem: Problem,
 }
 
-/// Returns whether `name` is that of the method or of its service.
+/// The name that selects each method.
+pub const ALL_METHODS: &str = "*";
+
+/// Returns whether `name` is that of the method or of its service, or [`ALL_METHODS`].
 pub fn is_in(method: &str, name: &str) -> bool {
-    method == name || service_of(method) == Some(name)
+    let durable = request_method(method);
+    [ALL_METHODS, method, durable].contains(&name) || service_of(durable) == Some(name)
+}
+
+/// Returns the durable method for the name of its `start` or its `status`, and otherwise the name.
+fn request_method(name: &str) -> &str {
+    let durable = name.strip_suffix("/start").or_else(|| name.strip_suffix("/status"));
+    durable.filter(|method| method.contains('/')).unwrap_or(name)
 }
 
 #[derive(Default)]
@@ -103,10 +119,20 @@ impl<'a> CallGraph<'a> {
     /// Adds the calls between two reports of a worker.
     pub(super) fn add(&mut self, worker: &'a str, earlier: &ServerStatus, status: &'a ServerStatus) {
         // The counts are those of the process, which can have several servers.
-        let is_own = |name: &str| status.methods.contains_key(name) || ["", OTHER_METHOD].contains(&name);
+        let is_own = |name: &str| {
+            let serves = |name: &str| status.methods.contains_key(name);
+            serves(name) || serves(request_method(name)) || ["", OTHER_METHOD].contains(&name)
+        };
 
         let replayed = status.replayed.since(&earlier.replayed);
-        let runs = status.calls.without(&status.replayed).since(&earlier.calls.without(&earlier.replayed));
+        let mut runs =
+            status.calls.without(&status.replayed).since(&earlier.calls.without(&earlier.replayed));
+
+        // A durable method also runs without a call, and then still leads to the methods that it calls.
+        for summary in status.open_requests.iter().filter(|summary| status.sent.contains_key(&summary.method))
+        {
+            runs.entry(summary.method.clone()).or_default();
+        }
 
         for (name, calls) in runs.into_iter().filter(|(name, _)| is_own(name)) {
             let method = self.0.entry(name.clone()).or_default();
@@ -115,6 +141,9 @@ impl<'a> CallGraph<'a> {
                 method.queued.saturating_add(status.queues.get(&name).map_or(0, |queue| queue.queued));
             method.replayed_errors =
                 method.replayed_errors.saturating_add(replayed.get(&name).map_or(0, CallSummary::errors));
+        }
+        for summary in status.open_requests.iter().filter(|summary| summary.delayed > 0) {
+            self.0.entry(summary.method.clone()).or_default().open_requests.push((worker, summary));
         }
         for (caller, counts) in status.sent.iter().filter(|(caller, _)| is_own(caller)) {
             for (name, calls) in counts.since(earlier.sent.get(caller).unwrap_or(&CallCounts::default())) {
@@ -125,9 +154,6 @@ impl<'a> CallGraph<'a> {
                     .entry(caller.clone())
                     .and_modify(|caller| caller.callees.entry(name).or_default().push((worker, calls)));
             }
-        }
-        for summary in status.open_requests.iter().filter(|summary| summary.delayed > 0) {
-            self.0.entry(summary.method.clone()).or_default().open_requests.push((worker, summary));
         }
         for (name, ejection) in &status.ejected {
             let ejections = &mut self.0.entry(ejection.method.clone()).or_default().ejections;
@@ -182,7 +208,6 @@ impl<'a> CallGraph<'a> {
                 .any(|cause| cause.method == ejection.method && cause.workers.contains(&ejection.workers[0]))
         });
         causes.extend(ejections);
-        causes.extend(names.iter().find_map(|name| self.0[*name].store_warning(name)));
         causes.extend(names.iter().filter_map(|name| self.0[*name].open_requests_warning(name)));
 
         CallTree {
@@ -192,6 +217,7 @@ impl<'a> CallGraph<'a> {
                 .collect(),
             slowest: busiest.and_then(|name| self.chain(name).0.pop()).map(str::to_owned),
             is_conclusive: is_conclusive && busiest.is_some(),
+            is_idle: false,
             causes,
         }
     }
@@ -299,23 +325,6 @@ impl Method<'_> {
         })
     }
 
-    /// Returns a warning, because the measured calls can look healthy: a discarded response fails only a later retry.
-    fn store_warning(&self, name: &str) -> Option<Cause> {
-        let found =
-            self.served.iter().filter_map(|(worker, status, _)| Some((*worker, store_problem(status)?)));
-        let (_, problem) = found.clone().next()?;
-
-        let workers = found
-            .filter(|(_, other)| other.kind == problem.kind)
-            .map(|(worker, _)| worker.to_owned())
-            .collect();
-        Some(Cause {
-            method: name.to_owned(),
-            workers,
-            problem: Problem { severity: Severity::Warning, ..problem },
-        })
-    }
-
     /// Returns the largest count of one worker. Workers that share a store count the same requests.
     fn open_requests_warning(&self, name: &str) -> Option<Cause> {
         let (worker, summary) = self.open_requests.iter().max_by_key(|(_, summary)| summary.delayed)?;
@@ -373,6 +382,7 @@ impl Method<'_> {
             depth,
             state: *state.unwrap_or(&own_state),
             text,
+            has_only_app_errors: self.failure(name).is_some_and(|(_, calls)| calls.has_only_app_errors()),
             has_calls: calls.calls() > 0 || self.queued > 0 || self.replayed_errors > 0,
         }
     }
@@ -396,7 +406,7 @@ impl CallTree {
 
     /// Returns the first cause that the calls have shown. An ejection or the state of a worker can be unrelated to them.
     pub fn first_measured_cause(&self) -> Option<&Cause> {
-        let states = ["ejected", "full_limit", "quorum_lost", "surplus_nodes", "tls_files"];
+        let states = ["ejected", "full_limit", "quorum_lost", "surplus_nodes", "tls_files", "typed_errors"];
         self.causes.iter().find(|cause| !states.contains(&cause.problem.kind))
     }
 }
@@ -441,6 +451,7 @@ impl fmt::Display for CallTree {
             Some(method) => {
                 writeln!(f, "\nNo measured method fails. Most time is spent in {}.", Printable(method))
             }
+            None if self.is_idle => writeln!(f, "\nNot measured: no call is arriving."),
             None => writeln!(
                 f,
                 "\nNot measured: too few calls have ended, or the workers do not return `rpcnet/status`."

@@ -27,8 +27,10 @@ use uuid::Uuid;
 pub(crate) use self::problem_log::{ProblemLog, log_server_problems};
 pub use self::{
     calls::{CallCounts, CallSummary},
-    diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose, long_queue, rough_age},
-    graph::{CallTree, Cause, MethodRow, MethodState, is_in},
+    diagnosis::{
+        Evidence, PortKind, Probe, Problem, Severity, diagnose, failing_method, long_queue, rough_age,
+    },
+    graph::{ALL_METHODS, CallTree, Cause, MethodRow, MethodState, is_in},
     same_name::find_name_conflict,
     survey::{Reading, Survey},
 };

@@ -10,7 +10,11 @@ use uuid::Uuid;
 
 use super::{
     CallTree, Cause, ServerStatus,
-    diagnosis::states::{full_limit, node_problems},
+    diagnosis::{
+        STORE_FIX, TIMEOUT_FIX,
+        states::{full_limit, node_problems},
+        store_problem,
+    },
     graph::CallGraph,
     is_in,
 };
@@ -29,7 +33,10 @@ impl Survey {
     /// The time for which calls count. A call with the default timeout ends in it.
     pub const WINDOW: Duration = rpcnet::CallOptions::TIMEOUT_DEFAULT;
 
-    /// Reads the workers until the calls of a service or method allow a diagnosis, or for one window.
+    /// The number of reports of each worker without a call, after which a service counts as idle.
+    const IDLE_REPORTS: usize = 3;
+
+    /// Reads the workers until the calls of a service or method allow a diagnosis, until it counts as idle, or for one window.
     pub async fn follow<F: Future<Output = Vec<Reading>>>(name: &str, read: impl Fn() -> F) -> CallTree {
         let (mut survey, started_at) = (Self::default(), Instant::now());
         survey.record(read().await);
@@ -39,7 +46,7 @@ impl Survey {
             survey.record(read().await);
 
             let tree = survey.tree(Some(name));
-            if tree.is_conclusive || started_at.elapsed() >= Self::WINDOW {
+            if tree.is_conclusive || tree.is_idle || started_at.elapsed() >= Self::WINDOW {
                 return tree;
             }
         }
@@ -79,7 +86,12 @@ impl Survey {
             states.retain(|state| {
                 !tree.causes.iter().any(|cause| cause.problem.text.contains(&state.problem.text))
             });
+
+            tree.is_idle = self.runs_no_call(is_in_tree) && !tree.methods.iter().any(|row| row.has_calls);
+
             tree.causes.extend(full_limits.into_iter().chain(states));
+            blame_failing_store(&mut tree);
+            tree.causes.sort_by_key(|cause| cause.problem.rank());
         }
         tree
     }
@@ -96,15 +108,30 @@ impl Survey {
         causes.collect()
     }
 
+    /// Returns false without a worker of a selected method, because a client that has just started can still learn of one.
+    fn runs_no_call(&self, is_selected: impl Fn(&str) -> bool) -> bool {
+        let serves = |status: &ServerStatus| status.methods.keys().any(|method| is_selected(method));
+        let workers = self.0.values().filter(|reports| reports.iter().any(|(_, status)| serves(status)));
+
+        let is_idle = |reports: &VecDeque<(Instant, ServerStatus)>| {
+            reports.len() >= Self::IDLE_REPORTS
+                && reports.back().is_some_and(|(_, status)| status.running == 0 && status.queued == 0)
+        };
+        workers.map(is_idle).min().unwrap_or(false)
+    }
+
     /// Returns the problems that need no call to show, each with all workers that have it.
     fn worker_states(&self, is_selected: impl Fn(&str) -> bool) -> Vec<Cause> {
         let mut causes = BTreeMap::<String, Cause>::new();
 
         for (worker, method, status) in self.serving(is_selected) {
-            for problem in node_problems(status) {
-                let text = problem.text.clone();
+            // The text about a full store has numbers, which differ between its workers.
+            let store = store_problem(status).map(|problem| (problem.kind.to_owned(), problem));
+            let others = node_problems(status).into_iter().map(|problem| (problem.text.clone(), problem));
+
+            for (key, problem) in others.chain(store) {
                 let new = Cause { method: method.clone(), workers: Vec::new(), problem };
-                causes.entry(text).or_insert(new).workers.push(worker.clone());
+                causes.entry(key).or_insert(new).workers.push(worker.clone());
             }
         }
         causes.into_values().collect()
@@ -120,5 +147,20 @@ impl Survey {
             let method = status.methods.keys().find(|method| is_selected(method))?;
             Some((worker, method, status))
         })
+    }
+}
+
+/// While a store fails, calls wait for it, also those of other services. A longer timeout would not help them.
+fn blame_failing_store(tree: &mut CallTree) {
+    let Some(store) = tree.causes.iter().find(|cause| cause.problem.kind == "store") else { return };
+    let workers = store.workers.clone();
+    tree.is_conclusive = true;
+
+    for Cause { workers: own, problem, .. } in &mut tree.causes {
+        if problem.kind == "slow_calls" || problem.fix == TIMEOUT_FIX {
+            let has_store = own.iter().any(|worker| workers.contains(worker));
+            let fix = if has_store { STORE_FIX } else { "repair the failing store first" };
+            fix.clone_into(&mut problem.fix);
+        }
     }
 }

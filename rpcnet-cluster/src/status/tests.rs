@@ -354,6 +354,51 @@ async fn a_service_without_calls_is_not_measured() {
     assert!(answer.contains("Not measured"), "{answer}");
 }
 
+/// Returns the answer for `Web` and the seconds until it, if each reading has this report.
+async fn follow(status: ServerStatus) -> (String, u64) {
+    let status = ServerStatus { methods: [("Web/order".to_owned(), None)].into(), ..status };
+    let read = || async { vec![(Uuid::nil(), "web-1".to_owned(), status.clone())] };
+
+    let started_at = tokio::time::Instant::now();
+    (Survey::follow("Web", read).await.to_string(), started_at.elapsed().as_secs())
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_running_calls_make_the_survey_wait_for_its_window() {
+    let (answer, seconds) = follow(ServerStatus::default()).await;
+    assert!(answer.contains("no call is arriving") && seconds == 2, "{seconds}: {answer}");
+
+    let (answer, seconds) = follow(ServerStatus { running: 1, ..ServerStatus::default() }).await;
+    assert!(answer.contains("too few calls have ended") && seconds == 10, "{seconds}: {answer}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_store_needs_no_call_to_show() {
+    let (answer, seconds) = follow(ServerStatus { is_store_failing: true, ..ServerStatus::default() }).await;
+    assert!(answer.contains("error: web-1 cannot use its store") && seconds == 1, "{seconds}: {answer}");
+}
+
+#[test]
+fn a_failing_store_comes_before_the_timeouts_that_it_causes() {
+    let status = ServerStatus {
+        methods: [("Web/order".to_owned(), None)].into(),
+        calls: calls_of(("Web/order", "DEADLINE_EXCEEDED", 1_000, 10)),
+        is_store_failing: true,
+        ..ServerStatus::default()
+    };
+    let recent_calls = status.calls.since(&CallCounts::default());
+    let of_worker = diagnose(&Evidence { server: Some(status.clone()), recent_calls, ..Evidence::default() });
+
+    let mut survey = Survey::default();
+    survey.record([ServerStatus::default(), status].map(|status| (Uuid::nil(), "web-1".to_owned(), status)));
+    let of_service = survey.tree(Some("Web")).causes.into_iter().map(|cause| cause.problem).collect();
+
+    for problems in [of_worker, of_service] {
+        assert_eq!(Vec::from_iter(problems.iter().map(|problem| problem.kind)), ["store", "failing_calls"]);
+        assert!(problems.iter().all(|problem| problem.fix.starts_with("repair its store")), "{problems:?}");
+    }
+}
+
 #[test]
 fn short_nested_calls_do_not_explain_rare_timeouts() {
     let summary = |outcome, millis, count| {

@@ -78,10 +78,9 @@ fn sections(sample: &Sample) -> Sections {
     let causes =
         sample.tree.causes.iter().map(|cause| output::problem_line(&cause.subject(), &cause.problem));
     let others = sample.workers.iter().flat_map(|worker| {
-        let others = worker
-            .problems
-            .iter()
-            .filter(|problem| !matches!(problem.kind, "failing_calls" | "unknown_method"));
+        let others = worker.problems.iter().filter(|problem| {
+            !matches!(problem.kind, "failing_calls" | "unfinished_calls" | "unknown_method")
+        });
         others.map(|problem| output::problem_line(&worker.name, problem))
     });
     let problems = causes.chain(others).map(Vec::from);

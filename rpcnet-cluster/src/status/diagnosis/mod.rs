@@ -11,9 +11,12 @@ use serde::Serialize;
 
 pub(super) use self::{
     requests::open_requests,
-    server::{failing_method, store_problem},
+    server::{STORE_FIX, TIMEOUT_FIX, store_problem},
 };
-pub use self::{requests::rough_age, server::long_queue};
+pub use self::{
+    requests::rough_age,
+    server::{failing_method, long_queue},
+};
 use super::{CallSummary, ClientView, Member, MemberState, MethodEjection, ServerStatus};
 use crate::{
     base::{DRAINING_TAG, LEAVING_TAG, NOT_READY_TAG},
@@ -92,6 +95,11 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Returns the position of the problem in a report. A store that fails explains many other errors, so it comes first.
+    pub fn rank(&self) -> (Severity, bool) {
+        (self.severity, self.kind != "store")
+    }
+
     pub(super) fn error(kind: &'static str, text: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { severity: Severity::Error, kind, text: text.into(), fix: fix.into() }
     }
@@ -124,7 +132,7 @@ pub fn diagnose(evidence: &Evidence) -> Vec<Problem> {
     problems.extend(server::problems(evidence));
     problems.extend(ejection_problems(evidence));
 
-    problems.sort_by_key(|problem| problem.severity);
+    problems.sort_by_key(Problem::rank);
     problems
 }
 

@@ -27,6 +27,13 @@ const OVERLOAD_FIX: &str = "add workers, or add capacity to what the handler wai
 const FULL_STORE_FIX: &str =
     "raise the limit of its records in `RPCNET_STORE`; its log has the setting and the value";
 
+pub(in crate::status) const STORE_FIX: &str = "repair its store, such as its database; its log has the error";
+
+pub(in crate::status) const TIMEOUT_FIX: &str = "find out what its handler waits for, or raise the timeout; if the workers overload a \
+    shared database, set `RPCNET_METHOD_LIMITS` or `slots` for them";
+
+const UNFINISHED_FIX: &str = "remove the cause, and the workers finish its open requests; `rpcnet requests list` shows their steps and errors";
+
 const SERVICE_FIX: &str = "add its services to its server: `.service(OrdersServer::new(…))`";
 
 pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
@@ -88,11 +95,7 @@ impl Evidence {
 
 pub(in crate::status) fn store_problem(server: &ServerStatus) -> Option<Problem> {
     if server.is_store_failing {
-        return Some(Problem::error(
-            "store",
-            "cannot use its store, so its keyed calls fail",
-            "read the error of the store in its log",
-        ));
+        return Some(Problem::error("store", "cannot use its store, so its keyed calls fail", STORE_FIX));
     }
 
     let FullStore { setting, fill, oldest_response_seconds, window_seconds } = server.full_store.as_ref()?;
@@ -200,11 +203,8 @@ fn overload_fix(method: &str, limit: usize, server: &ServerStatus) -> String {
     }
 }
 
-pub(in crate::status) fn failing_method(
-    method: &str,
-    calls: &CallSummary,
-    server: Option<&ServerStatus>,
-) -> Option<Problem> {
+/// Returns the problem of a method whose calls fail too often. `server` is the report of one of its workers.
+pub fn failing_method(method: &str, calls: &CallSummary, server: Option<&ServerStatus>) -> Option<Problem> {
     let outcome = calls.main_fault().filter(|_| calls.is_failing() == Some(true))?;
     let share = calls.faults() as f64 / calls.calls() as f64;
 
@@ -235,6 +235,14 @@ pub(in crate::status) fn failing_method(
     let fix = advice(outcome, server, errors.is_some());
     let text = errors.into_iter().fold(text, |text, errors| format!("{text}: {errors}"));
 
+    // The caller of a durable method gets these errors while the request stays open, whatever has stopped it.
+    let is_durable = server.is_some_and(|server| {
+        !server.is_store_failing && server.open_requests.iter().any(|summary| summary.method == method)
+    });
+    if is_durable && ["UNAVAILABLE", "FAILED_PRECONDITION", "DEADLINE_EXCEEDED"].contains(&outcome) {
+        return Some(Problem::error("unfinished_calls", text, UNFINISHED_FIX));
+    }
+
     let may_be_normal = outcome == "CANCELLED"
         || ["APP_ERROR", STREAM_ERROR].contains(&outcome) && share <= APP_ERROR_SHARE_MAX;
     Some(if may_be_normal {
@@ -257,10 +265,15 @@ fn error_texts(method: &str, outcome: &str, server: &ServerStatus) -> Option<Str
 
 fn advice(outcome: &str, server: Option<&ServerStatus>, shows_errors: bool) -> &'static str {
     match outcome {
-        "UNAVAILABLE" if server.is_some_and(|server| server.is_store_failing) => {
-            "repair its store of keyed calls; its log has the error"
+        "UNAVAILABLE" | "DEADLINE_EXCEEDED" | "CANCELLED"
+            if server.is_some_and(|server| server.is_store_failing) =>
+        {
+            STORE_FIX
         }
-        "UNAVAILABLE" => "check with `rpcnet members` that the workers of the method run and are ready",
+        // A worker that has counted the calls runs, and has their errors.
+        "UNAVAILABLE" if server.is_none() => {
+            "check with `rpcnet members` that the workers of the method run and are ready"
+        }
         "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
             "correct its `allow` rules, or the credentials of its clients"
         }
@@ -275,10 +288,7 @@ fn advice(outcome: &str, server: Option<&ServerStatus>, shows_errors: bool) -> &
             "check the largest holder of its full limit first; if that load is normal, add workers or raise the limit"
         }
         "RESOURCE_EXHAUSTED" => "add workers, or raise the limit that the error of a call names",
-        "DEADLINE_EXCEEDED" | "CANCELLED" => {
-            "find out what its handler waits for, or raise the timeout; if the workers overload a shared database, set \
-             `RPCNET_METHOD_LIMITS` or `slots` for them"
-        }
+        "DEADLINE_EXCEEDED" | "CANCELLED" => TIMEOUT_FIX,
         "INVALID_ARGUMENT" => "compare the versions of the service with `rpcnet services`",
         "INTERNAL" => "look for a panic in its log",
         _ if shows_errors => "remove the cause of this error; its log also has the rarer ones",
