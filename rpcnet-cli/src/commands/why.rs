@@ -6,8 +6,8 @@ use clap::{ArgAction, ArgMatches, Command, arg};
 use futures_util::future::join_all;
 use rpcnet::{Address, CallError, Channel};
 use rpcnet_cluster::status::{
-    CLIENT_METHOD, CallSummary, ClientView, Evidence, Member, PortKind, Probe, Problem, STATUS_METHOD,
-    ServerStatus, Severity, Standing, Survey, diagnose, long_queue,
+    ALL_METHODS, CLIENT_METHOD, CallSummary, ClientView, Evidence, Member, PortKind, Probe, Problem,
+    STATUS_METHOD, ServerStatus, Severity, Standing, Survey, diagnose, failing_method, long_queue,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -16,6 +16,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
+use super::why_service::{is_fault, mark_as_typed_errors, methods_with_typed_errors};
 use crate::{
     cluster::{self, Cluster, READ_TIMEOUT, Worker, is_denied, is_relayed, is_unknown_method, read},
     connection::{Connector, value},
@@ -27,9 +28,9 @@ const CLIENTS_MAX: usize = 32;
 
 pub(super) fn command() -> Command {
     Command::new("why")
-        .about("Explains why a service, a method or a worker fails, and what to do")
-        .after_help("Exit status: 0 without a problem, 1 with a problem, 2 if the name is unknown or no node responds.")
-        .arg(arg!(<NAME> "A service, a method, or a worker's label, address, or the start of its id"))
+        .about("Explains why a service, a method, a worker or the cluster fails, and what to do")
+        .after_help("Exit status: 0 without a problem, 1 with a problem, 2 if the name is unknown or no node responds. Typed errors and long runs alone are no problem.")
+        .arg(arg!([NAME] "A service, a method, or a worker's label, address, or the start of its id [default: all services]"))
         .arg(arg!(--client <NODE> "Asks this client for its view [default: up to 32 nodes]").action(ArgAction::Append))
         .args(cluster::arguments())
 }
@@ -45,10 +46,15 @@ struct Check {
 struct Investigation {
     evidence: Evidence,
     checks: Vec<Check>,
+    /// The findings for the methods that only return typed errors. Their calls are not part of the evidence.
+    typed_errors: Vec<Problem>,
 }
 
 pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
-    let name = value(arguments, "NAME").expect("clap requires the name");
+    let Some(name) = value(arguments, "NAME").map(rpcnet::workspace::text::unquote) else {
+        let cluster = Cluster::connect(arguments).await?;
+        return super::why_service::run(&cluster, ALL_METHODS, arguments.get_flag("json")).await;
+    };
     let address = Some(Address::from(name)).filter(|address| address.check_connectable().is_ok());
     let connector = Connector::new(arguments)?;
 
@@ -80,14 +86,15 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         investigation.ask_clients(&select_clients(cluster, arguments)?, member.id, &connector).await;
     }
 
-    let problems = Vec::from_iter(unlisted.into_iter().chain(diagnose(&investigation.evidence)));
+    let problems = unlisted.into_iter().chain(diagnose(&investigation.evidence));
+    let problems = Vec::from_iter(problems.chain(investigation.typed_errors));
     let name = member.map_or_else(|| name.to_owned(), Member::name);
     if arguments.get_flag("json") {
         print_json(&name, &investigation.checks, &problems);
     } else {
         print_report(&name, &investigation.checks, &problems);
     }
-    Ok(ExitCode::from(u8::from(!problems.is_empty())))
+    Ok(ExitCode::from(u8::from(problems.iter().any(is_fault))))
 }
 
 impl Investigation {
@@ -158,7 +165,7 @@ impl Investigation {
             self.record("connection", Some(true), format!("connected to {address} {security}"));
         }
 
-        match self.sample_calls(&worker.channel).await {
+        match self.sample_calls(worker).await {
             Ok(()) => {}
             // The relaying worker can be the cause, so the error does not count for this one.
             Err(error) if is_denied(&error) && is_relayed(&worker.channel) => {
@@ -179,7 +186,8 @@ impl Investigation {
         }
     }
 
-    async fn sample_calls(&mut self, channel: &Channel) -> Result<(), CallError> {
+    async fn sample_calls(&mut self, worker: &Worker) -> Result<(), CallError> {
+        let channel = &worker.channel;
         let earlier: ServerStatus = read(channel, STATUS_METHOD, &()).await?;
         let started_at = Instant::now();
 
@@ -211,8 +219,27 @@ impl Investigation {
 
         self.evidence.recent_calls = recent_calls;
         self.evidence.server = Some(status);
-        self.record("calls", self.evidence.has_failing_calls().map(|is_failing| !is_failing), text);
+        self.excuse_typed_errors(worker).await;
+
+        let passed = self.evidence.has_failing_calls().map(|is_failing| !is_failing);
+        self.record("calls", passed.or((!self.typed_errors.is_empty()).then_some(true)), text);
         Ok(())
+    }
+
+    async fn excuse_typed_errors(&mut self, worker: &Worker) {
+        let Evidence { recent_calls, server, .. } = &mut self.evidence;
+        if !recent_calls.values().any(CallSummary::has_only_app_errors) {
+            return;
+        }
+
+        for method in methods_with_typed_errors(worker).await {
+            let Some(calls) = recent_calls.get(&method).filter(|calls| calls.has_only_app_errors()) else {
+                continue;
+            };
+            self.typed_errors.extend(failing_method(&method, calls, server.as_ref()));
+            recent_calls.remove(&method);
+        }
+        self.typed_errors.iter_mut().for_each(mark_as_typed_errors);
     }
 
     async fn ask_clients(&mut self, clients: &[&Member], worker: Uuid, connector: &Connector) {

@@ -164,6 +164,9 @@ async fn as_child_process() {
     if let Some(kind) = kind.strip_prefix("jobs") {
         return Box::pin(crate::requests::run(kind, wait_for_end_of_test())).await;
     }
+    if let Some(kind) = kind.strip_prefix("shop") {
+        return Box::pin(crate::on_call::run(kind, wait_for_end_of_test())).await;
+    }
     if kind.ends_with("app") {
         return Box::pin(run_app(label, kind == "starting app")).await;
     }

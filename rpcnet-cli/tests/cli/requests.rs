@@ -144,7 +144,9 @@ fn lists_shows_retries_and_cancels_a_job() {
 
     cluster.run(&["requests", "retry", "--all", "--step", "deliver"]).expect(0, &["retried 1 request\n"]);
     cluster.run(&["requests", "list", "--state", "Cancelled"]).expect(0, &[first]);
-    cluster.run(&["requests", "cancel", &id("3"), "--json"]).expect(2, &["is not open", r#"{"failure":"#]);
+    cluster
+        .run(&["requests", "cancel", &id("3"), "--json"])
+        .expect(2, &["no request has the id", r#"{"failure":"#]);
     cluster.run(&["requests", "list", "--method", "Job"]).expect(0, &["no worker serves `Job`"]);
     cluster.run(&["requests", "list", "--after", "page 2"]).expect(2, &["no position"]);
 }
@@ -248,7 +250,7 @@ fn arguments_follow_the_rule_for_error_texts_and_a_change_needs_its_right() {
 fn rejects_arguments_that_could_change_the_wrong_requests() {
     let first = &*id("1");
     for (arguments, text) in [
-        (&["cancel", "42"][..], "not a UUID"),
+        (&["cancel", " "][..], "it is empty"),
         (&["cancel"], "<ID>"),
         (&["retry"], "<ID|--all>"),
         (&["retry", "--all", "--allow", "debit"], "cannot be used with"),

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use rpcnet::requests::{Obstacle, RequestInfo, RequestState, StepInfo, StepState};
+use rpcnet::requests::{Obstacle, RequestInfo, RequestState, StepInfo, StepState, UndoState};
 use rpcnet_cluster::status::rough_age;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
+use super::{
+    advice::{Advice, id_of},
+    nested::{Nested, NestedRequests},
+    situation::{current_step, describe, has_current_error, is_open, is_undoing},
+};
 use crate::output::{self, Table, Text, Tone, plain, units};
 
 /// The number of characters of an error in a list, and of the value of a step.
@@ -28,14 +33,31 @@ pub(super) struct JsonRequest<'a> {
     failures: u32,
     crashes: u32,
     step: Option<&'a str>,
+    last_step: Option<&'a str>,
     error: Option<&'a str>,
     obstacle: Option<Obstacle>,
     cancelled_by: Option<&'a str>,
+    undo: Option<UndoState>,
+    has_failed: bool,
     trace: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     arguments: Option<&'a RawValue>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     steps: Vec<JsonStep<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nested: Vec<JsonNested<'a>>,
+    /// The key of one of `nested`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    root_cause: Option<Uuid>,
+}
+
+#[derive(Serialize)]
+struct JsonNested<'a> {
+    step: &'a str,
+    depth: usize,
+    request: JsonRequest<'a>,
 }
 
 #[derive(Serialize)]
@@ -43,6 +65,7 @@ struct JsonStep<'a> {
     name: &'a str,
     id: Option<Uuid>,
     state: StepState,
+    is_undo: bool,
     needs_new_id: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a RawValue>,
@@ -56,9 +79,12 @@ impl<'a> JsonRequest<'a> {
             name: &step.name,
             id: step.id,
             state: step.state,
+            is_undo: step.is_undo,
             needs_new_id: step.needs_new_id,
             value: raw(&step.value),
         };
+
+        let (step, error) = current_error(request);
 
         Self {
             request_id: request.request_id,
@@ -70,14 +96,30 @@ impl<'a> JsonRequest<'a> {
             next_run_in_seconds: request.next_run_in.map(seconds),
             failures: request.failures,
             crashes: request.crashes,
-            step: request.step.as_deref(),
-            error: request.error.as_deref(),
+            step,
+            last_step: request.last_step.as_deref(),
+            error,
             obstacle: request.obstacle,
             cancelled_by: request.cancelled_by.as_deref(),
+            undo: request.undo,
+            has_failed: request.has_failed,
             trace: request.trace.as_deref(),
             arguments: raw(&request.arguments),
             steps: request.steps.iter().map(to_step).collect(),
+            result: raw(&request.result),
+            nested: Vec::new(),
+            root_cause: None,
         }
+    }
+
+    pub(super) fn with_nested(self, nested: &'a NestedRequests) -> Self {
+        let to_json = |Nested { call, request }: &'a Nested| JsonNested {
+            step: &call.step,
+            depth: call.depth,
+            request: Self::of(request),
+        };
+        let root_cause = nested.root_cause().map(|request| request.key);
+        Self { nested: nested.requests.iter().map(to_json).collect(), root_cause, ..self }
     }
 }
 
@@ -93,8 +135,8 @@ pub(super) fn table(requests: &[RequestInfo]) {
             plain(rough_age(request.age)),
             plain(request.failures),
             plain(request.next_run_in.map_or_else(|| "-".to_owned(), rough_age)),
-            plain(request.step.as_deref().unwrap_or("-")),
-            Tone::Faint.text(shorten(request.error.as_deref().unwrap_or_default())),
+            plain(current_step(request).unwrap_or("-")),
+            Tone::Faint.text(shorten(current_error(request).1.unwrap_or_default())),
         ]);
     }
     table.print("");
@@ -104,11 +146,16 @@ pub(super) fn table(requests: &[RequestInfo]) {
     }
 }
 
-pub(super) fn details(request: &RequestInfo) {
+pub(super) fn details(request: &RequestInfo, nested: &NestedRequests) {
     let is_hidden = request.request_id.is_none();
     let caller = request.caller.as_deref().or((!is_hidden).then_some("anonymous"));
     let next_run = request.next_run_in.map(|time| format!("in {}", rough_age(time)));
     let runs = format!("{} failed, {} crashed in a row", request.failures, request.crashes);
+
+    let (step, error) = current_error(request);
+    let last_step = if is_open(request) && step.is_none() { request.last_step.as_ref() } else { None };
+    let root = nested.root_cause();
+    let root_cause = root.map(|root| format!("{} {} {}", root.method, id_of(root), describe(root, false)));
 
     let fields = [
         ("request id", request.request_id.map(plain)),
@@ -118,12 +165,16 @@ pub(super) fn details(request: &RequestInfo) {
         ("arguments", request.arguments.as_ref().map(plain)),
         ("trace", request.trace.as_ref().map(plain)),
         ("state", Some(state_of(request))),
+        ("result", request.result.as_ref().map(plain)),
         ("cancelled by", request.cancelled_by.as_ref().map(plain)),
         ("age", Some(plain(rough_age(request.age)))),
         ("runs", Some(plain(runs))),
         ("next run", next_run.map(plain)),
-        ("stopped at", request.step.as_ref().map(plain)),
-        ("last error", request.error.as_ref().map(plain)),
+        ("root cause", root_cause.map(|text| Tone::Bad.text(text))),
+        ("last step", last_step.map(plain)),
+        ("stopped at", step.map(plain)),
+        ("obstacle", request.obstacle.filter(|_| is_open(request)).map(|obstacle| plain(obstacle.as_str()))),
+        ("last error", error.map(plain)),
     ];
     for (name, text) in fields {
         if let Some(text) = text {
@@ -133,11 +184,51 @@ pub(super) fn details(request: &RequestInfo) {
 
     output::blank_line();
     steps(&request.steps);
+    nested_table(nested);
 
     if is_hidden {
         output::note(HIDDEN_NOTE);
     }
-    advice(request).into_iter().for_each(output::note);
+
+    // A cancel of the outer request does not end the nested one, so both can need a command.
+    if let Some((root, advice)) = root.and_then(|root| Some((root, Advice::of(root)?))) {
+        output::note(format_args!("for {}: {advice}", root.method));
+    }
+    if let Some(advice) = Advice::of(request).filter(|_| root.is_none() || is_undoing(request)) {
+        output::note(advice);
+    }
+}
+
+/// Returns the step and the error of the last failed run, unless the request has overcome them.
+fn current_error(request: &RequestInfo) -> (Option<&str>, Option<&str>) {
+    if has_current_error(request) {
+        (request.step.as_deref(), request.error.as_deref())
+    } else {
+        (None, None)
+    }
+}
+
+fn nested_table(nested: &NestedRequests) {
+    let mut table = Table::new(&["STEP", "NESTED REQUEST", "METHOD", "STATE", "AT STEP", "ERROR"]);
+    for Nested { call, request } in &nested.requests {
+        table.add([
+            plain(format_args!("{}{}", "  ".repeat(call.depth), call.step)),
+            plain(id_of(request)),
+            plain(&request.method),
+            state_of(request),
+            plain(current_step(request).filter(|_| is_open(request)).unwrap_or("-")),
+            Tone::Faint.text(shorten(current_error(request).1.unwrap_or_default())),
+        ]);
+    }
+
+    if !nested.requests.is_empty() {
+        output::blank_line();
+        table.print("");
+    }
+    if nested.omitted_steps > 0 {
+        let steps = units::count(nested.omitted_steps, "further step");
+        output::note(format_args!("{steps} can have a nested request; pass the id of a step to `show`"));
+    }
 }
 
 fn steps(steps: &[StepInfo]) {
@@ -148,12 +239,13 @@ fn steps(steps: &[StepInfo]) {
             StepState::Failed => plain("failed"),
             StepState::Unanswered => Tone::Warning.text("unanswered"),
             StepState::Started => Tone::Warning.text("started"),
+            StepState::NotExecuted => plain("not executed"),
             StepState::Optional => plain("optional"),
             _ => plain("unknown"),
         };
         let id = step.id.map(|id| id.to_string()).unwrap_or_default();
         table.add([
-            plain(&step.name),
+            plain(format_args!("{}{}", step.name, if step.is_undo { " (undo)" } else { "" })),
             state,
             plain(id),
             plain(shorten(step.value.as_deref().unwrap_or_default())),
@@ -162,131 +254,25 @@ fn steps(steps: &[StepInfo]) {
     table.print("");
 }
 
-fn advice(request: &RequestInfo) -> Option<String> {
-    let id = id_of(request);
-    let in_doubt = request.steps.iter().filter(|step| step.state != StepState::Done);
-    let in_doubt = Vec::from_iter(in_doubt.map(|step| format!("{:?}", step.name)));
-
-    match request.state {
-        RequestState::Refused => Some(advice_for_refusal(request)),
-        RequestState::Held => {
-            Some(format!("no worker runs it; remove the cause, and then: rpcnet requests retry {id}"))
-        }
-        RequestState::Cancelled if !in_doubt.is_empty() => Some(format!(
-            "a step that is not done may have had an effect, or still be running: check {} before you undo the request",
-            units::list(in_doubt)
-        )),
-        RequestState::Waiting | RequestState::Running => advice_for_other_code(request),
-        _ => None,
-    }
-}
-
-fn advice_for_other_code(request: &RequestInfo) -> Option<String> {
-    let (id, name) = (id_of(request), step_for_shell(request));
-    let has_effect =
-        |step: &StepInfo| Some(&step.name) == request.step.as_ref() && step.state == StepState::Done;
-
-    let has_begun = request.steps.iter().any(|step| Some(&step.name) == request.step.as_ref());
-
-    let otherwise = match request.obstacle? {
-        Obstacle::NewStep if has_begun => {
-            format!(
-                "\nOtherwise, if the handler has only changed the order of its steps: rpcnet requests retry {id} --allow='{name}'"
-            )
-        }
-        Obstacle::NewStep => {
-            format!(
-                "\nOtherwise, if no step above has its effect under another name: rpcnet requests retry {id} --allow='{name}'\n\
-                 (The request can end only if the handler still has each step that is done.)"
-            )
-        }
-        Obstacle::OmittedCall => {
-            format!(
-                "\nOtherwise, if the call has not taken effect: rpcnet requests retry {id} --allow='{name}'"
-            )
-        }
-        Obstacle::UnreachedStep if !request.steps.iter().any(has_effect) => {
-            format!(
-                "\nOtherwise, if the step has not taken effect: rpcnet requests retry {id} --skip='{name}'"
-            )
-        }
-        Obstacle::DroppedField => {
-            format!(
-                "\nOtherwise, if the request is right without the field: rpcnet requests retry {id} --accept-dropped-field"
-            )
-        }
-        _ => String::new(),
-    };
-    Some(format!(
-        "the handler does not fit this request. Deploy code that does, and the workers finish it.{otherwise}"
-    ))
-}
-
-/// The name of the step comes from the network, and an operator pastes the line into a shell.
-fn step_for_shell(request: &RequestInfo) -> &str {
-    let is_plain = |name: &&str| {
-        name.chars().all(|character| character.is_alphanumeric() || "_-.:/ ".contains(character))
-    };
-    request.step.as_deref().filter(is_plain).unwrap_or("STEP")
-}
-
-fn advice_for_refusal(request: &RequestInfo) -> String {
-    let name = step_for_shell(request);
-    let step = request.steps.iter().find(|step| Some(&step.name) == request.step.as_ref());
-    let ending = if step.is_some_and(|step| step.needs_new_id) {
-        " --new-id"
-    } else {
-        "\n(If it is refused again, check the data again, and add --new-id.)"
-    };
-    format!(
-        "the step may have run, and its service cannot tell. Look for the step's id in the data of that service and of its providers.\n\
-         If it has not taken effect: rpcnet requests retry {} --allow='{name}'{ending}\n\
-         If it has: cancel the request, and then undo or complete it by hand.",
-        id_of(request)
-    )
-}
-
-fn id_of(request: &RequestInfo) -> Uuid {
-    request.request_id.unwrap_or(request.key)
-}
-
 fn state_of(request: &RequestInfo) -> Text {
     let tone = match request.state {
         RequestState::Refused | RequestState::Held => Tone::Bad,
         RequestState::Waiting => Tone::Warning,
         _ => Tone::Plain,
     };
-    tone.text(request.state.as_str())
+    let detail = match (request.state, request.undo) {
+        (RequestState::Finished, _) if request.has_failed => " with an error",
+        (RequestState::Finished, _) => " with success",
+        (_, Some(UndoState::Pending)) => " (cancelled, undo pending)",
+        (_, Some(UndoState::Done)) => " and undone",
+        _ => "",
+    };
+    tone.text(format_args!("{}{detail}", request.state.as_str()))
 }
 
-fn shorten(text: &str) -> String {
+pub(super) fn shorten(text: &str) -> String {
     match text.char_indices().nth(CELL_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_advice_for_a_refused_step_is_a_command_that_a_hostile_name_cannot_extend() {
-        for (name, needs_new_id, expected) in [
-            ("hold ann", false, "--allow='hold ann'\n"),
-            ("charge", true, "--allow='charge' --new-id\n"),
-            ("'; rm -r ~ '", false, "--allow='STEP'\n"),
-        ] {
-            let request = json!({
-                "key": Uuid::nil(), "method": "Checkout/place", "state": "refused", "age": Duration::ZERO, "failures": 1, "crashes": 0,
-                "step": name, "steps": [{ "name": name, "state": "unanswered", "needs_new_id": needs_new_id }],
-            });
-
-            let advice = advice(&serde_json::from_value(request).expect("a valid request"))
-                .expect("it needs an operator");
-            assert!(advice.contains(expected), "{advice}");
-        }
     }
 }

@@ -7,11 +7,11 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use rpcnet::{
-    CallError, Channel, Code,
+    CallError, Channel, Code, Reason,
     requests::{RequestFilter, RequestInfo, RequestsClient},
     workspace::service_of,
 };
-use rpcnet_cluster::status::{Member, MemberState};
+use rpcnet_cluster::status::{ALL_METHODS, Member, MemberState};
 use uuid::Uuid;
 
 use crate::{
@@ -21,13 +21,31 @@ use crate::{
 
 type Client = RequestsClient<Channel>;
 
-pub(super) struct Stores {
+/// The workers of a cluster, by their stores.
+pub(crate) struct Servers {
+    by_store: BTreeMap<Uuid, Vec<Worker>>,
+    /// The name and the member of each worker that cannot be called, with the reason.
+    unreached: Vec<(String, Option<Member>, String)>,
+}
+
+/// The stores that can have the requests of some methods.
+pub(super) struct Stores<'a> {
+    servers: &'a Servers,
     /// By an id that stays the same from page to page.
     sources: BTreeMap<Uuid, Source>,
     /// Whether any worker has returned requests, or that it has none.
     has_response: bool,
     /// The errors of the workers whose store was not read, by their names.
     unreadable: BTreeMap<String, String>,
+    /// The first of them whose store has failed.
+    with_failing_store: Option<String>,
+}
+
+/// A request, the client of its store, and the id by which that finds it.
+pub(super) struct Found {
+    pub(super) client: Client,
+    pub(super) id: Uuid,
+    pub(super) request: RequestInfo,
 }
 
 /// The workers that can return one part of a store, with their names. Only those of a service have its rules, and return its data.
@@ -41,19 +59,10 @@ pub(super) struct Page {
     pub(super) next: Option<String>,
 }
 
-impl Stores {
-    /// Finds the stores of the workers of `methods`. If the cluster has none, each store can have the requests of a removed service.
-    pub(super) async fn find(cluster: &Cluster, methods: Option<&str>) -> Self {
-        let methods = methods.filter(|name| *name != "*");
-        let service = methods.map(|name| service_of(name).unwrap_or(name));
-
+impl Servers {
+    pub(crate) async fn connect(cluster: &Cluster) -> Self {
         let mut workers = cluster.workers();
         workers.retain(|worker| worker.member.as_ref().is_none_or(|member| member.condition() != "starting"));
-        let serves = |worker: &Worker| service.is_none_or(|service| worker.may_serve(service));
-        let is_served = workers.iter().any(serves);
-        if let (Some(service), false) = (service, is_served) {
-            output::note(format_args!("no worker serves `{service}`; `rpcnet services` lists the services"));
-        }
 
         let (mut by_store, mut unreached) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         let mut connected = stream::iter(workers).map(connect).buffered(CONCURRENT_READS_MAX);
@@ -64,30 +73,61 @@ impl Stores {
             }
         }
 
-        by_store.retain(|_, workers| !is_served || workers.iter().any(serves));
-
         let members = cluster.view().into_iter().flat_map(|view| &view.members);
-        let failed =
-            members.filter(|member| member.state == MemberState::Failed && member.rpc_addr.is_some());
-        unreached
-            .extend(failed.map(|member| (member.name(), Some(member.clone()), "it has failed".to_owned())));
+        for member in members.filter(|member| member.rpc_addr.is_some()) {
+            let reason = match member.state {
+                MemberState::Failed => "it has failed",
+                MemberState::Left if member.services().is_some() => "it has left the cluster",
+                _ if member.condition() == "starting" && member.services().is_some() => "it is starting",
+                _ => continue,
+            };
+            unreached.push((member.name(), Some(member.clone()), reason.to_owned()));
+        }
+        Self { by_store, unreached }
+    }
+
+    /// Returns whether a running worker can have the service of a name.
+    pub(super) fn serves(&self, methods: &str) -> bool {
+        let service = service_of(methods).unwrap_or(methods);
+        service == ALL_METHODS || self.by_store.values().flatten().any(|worker| worker.may_serve(service))
+    }
+
+    /// Returns the stores of the workers of `methods`. If the cluster has none, each store can have the requests of a removed service.
+    pub(super) fn stores(&self, methods: Option<&str>) -> Stores<'_> {
+        let methods = methods.filter(|name| *name != ALL_METHODS);
+        let service = methods.map(|name| service_of(name).unwrap_or(name));
+
+        let served = service.filter(|service| self.serves(service));
+        let stores = self.by_store.iter().filter(|(_, workers)| {
+            served.is_none_or(|service| workers.iter().any(|worker| worker.may_serve(service)))
+        });
 
         // A worker that drains or has crashed usually has a replica with the same store.
-        let reached = BTreeSet::from_iter(by_store.values().flatten().flat_map(services_of));
+        let reached =
+            BTreeSet::from_iter(stores.clone().flat_map(|(_, workers)| workers).flat_map(services_of));
         let is_missing =
             |name: &&str| service.is_none_or(|wanted| wanted == *name) && !reached.contains(name);
-        unreached.retain(|(_, member, _)| {
+        let unreached = self.unreached.iter().filter(|(_, member, _)| {
             member.as_ref().and_then(Member::services).is_none_or(|services| services.iter().any(is_missing))
         });
 
-        Self {
-            sources: by_store
-                .iter()
-                .flat_map(|(store, workers)| sources_of(*store, workers, methods))
-                .collect(),
+        Stores {
+            servers: self,
+            sources: stores.flat_map(|(store, workers)| sources_of(*store, workers, methods)).collect(),
             has_response: false,
-            unreadable: unreached.into_iter().map(|(name, _, error)| (name, error)).collect(),
+            unreadable: unreached.map(|(name, _, error)| (name.clone(), error.clone())).collect(),
+            with_failing_store: None,
         }
+    }
+}
+
+impl Stores<'_> {
+    /// The largest page that a worker returns.
+    pub(super) const PAGE_REQUESTS_MAX: usize = 1000;
+
+    /// Returns the stores of other methods.
+    pub(super) fn select(&self, methods: Option<&str>) -> Self {
+        self.servers.stores(methods)
     }
 
     pub(super) async fn list(
@@ -127,8 +167,8 @@ impl Stores {
         Ok(page)
     }
 
-    /// Returns the only request with this id, and the client of its store.
-    pub(super) async fn locate(&mut self, id: Uuid) -> rpcnet::Result<(Client, RequestInfo)> {
+    /// Returns the request with this id, or an error if several have it.
+    pub(super) async fn locate(&mut self, id: Uuid) -> rpcnet::Result<Option<Found>> {
         let mut found = Vec::new();
         for source in Vec::from_iter(self.sources.keys().copied()) {
             let shown = self.read(source, async |client| client.show(id).await).await?;
@@ -136,7 +176,6 @@ impl Stores {
         }
 
         self.check_any_response()?;
-        self.note_unreadable();
 
         if found.len() > 1 {
             let other_id = |request: &RequestInfo| {
@@ -150,9 +189,17 @@ impl Stores {
             )
             .into());
         }
-        let place = if self.unreadable.is_empty() { "" } else { " in the stores that were read" };
-        let missing = || format!("request {id} is not open{place}: it has its result, or has never arrived");
-        Ok(found.pop().ok_or_else(missing)?)
+        Ok(found.pop().map(|(client, request)| Found { client, id, request }))
+    }
+
+    /// Returns the first reason why requests can be missing.
+    pub(super) fn failure(&self) -> Option<String> {
+        let (name, error) = self.unreadable.first_key_value()?;
+        Some(format!("cannot read the requests of {name}: {error}"))
+    }
+
+    pub(super) fn worker_with_failing_store(&self) -> Option<&str> {
+        self.with_failing_store.as_deref()
     }
 
     pub(super) fn unreadable(&self) -> &BTreeMap<String, String> {
@@ -177,7 +224,7 @@ impl Stores {
         const FAILURES_MAX: usize = 3;
 
         let mut failures = Vec::new();
-        for (name, client) in &self.sources[&source] {
+        for (name, client) in self.sources.get(&source).into_iter().flatten() {
             match read(client).await {
                 Ok(value) => {
                     self.has_response = true;
@@ -186,21 +233,29 @@ impl Stores {
                 // A server lists requests only if it has a durable method, or serves its status.
                 Err(error) if is_unknown_method(&error) => {}
                 Err(error) if error.code() == Some(Code::InvalidArgument) => return Err(error),
-                Err(error) => failures.push((name.clone(), error.to_string())),
+                Err(error) => failures.push((name.clone(), error)),
             }
             if failures.len() == FAILURES_MAX {
                 break;
             }
         }
 
-        self.unreadable.extend(failures.into_iter().next());
+        if let Some((name, error)) = failures.into_iter().next() {
+            if error.reason() == Some(Reason::StoreUnavailable) {
+                self.with_failing_store.get_or_insert_with(|| name.clone());
+            }
+            self.unreadable.insert(name, error.to_string());
+
+            // Each further read would wait for it again.
+            self.sources.remove(&source);
+        }
         Ok(None)
     }
 
     fn check_any_response(&self) -> Result<(), String> {
-        match self.unreadable.first_key_value() {
+        match self.failure() {
             _ if self.has_response => Ok(()),
-            Some((name, error)) => Err(format!("cannot read the requests of {name}: {error}")),
+            Some(failure) => Err(failure),
             None => {
                 Err("no running worker can list requests: that needs `App` or a durable method".to_owned())
             }
