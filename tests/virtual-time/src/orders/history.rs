@@ -9,6 +9,8 @@ use std::{
 use rpcnet::prelude::Uuid;
 use serde::{Deserialize, Serialize};
 
+use super::order::Order;
+
 /// The time before and after a run in which a fault can hit its writes.
 const NEAR: Duration = Duration::from_millis(100);
 
@@ -21,8 +23,17 @@ pub struct Row {
     pub effect: Effect,
     /// The price, which changes over time. All rows of an order must have the same one.
     pub cents: u32,
-    /// The id of the step of checkout that has caused the effect. `None` for a receipt.
+    /// The id of the step of checkout that has caused the effect. `None` for a receipt and a credit note.
     pub step: Option<Uuid>,
+    /// The time of its write.
+    pub at: Duration,
+}
+
+impl Row {
+    /// Creates a row of `order`.
+    pub fn new(order: Order, effect: Effect, cents: u32, step: Option<Uuid>, at: Duration) -> Self {
+        Self { order: order.number, effect, cents, step, at }
+    }
 }
 
 /// A kind of effect.
@@ -34,7 +45,7 @@ pub enum Effect {
     Hold,
     /// The authorized amount is taken.
     Capture,
-    /// The charge is paid back.
+    /// The charge is paid back, or the authorized amount is released.
     Refund,
     /// This seller is paid.
     Payout(u32),
@@ -44,6 +55,10 @@ pub enum Effect {
     Parcel,
     /// Checkout has completed the order.
     Receipt,
+    /// The parcel is called back.
+    Recall,
+    /// Checkout has completed the undo of a paid order.
+    CreditNote,
 }
 
 /// One line of the log.
@@ -62,8 +77,10 @@ pub struct Entry {
 /// An event in a run of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Event {
-    /// The handler has started, so the workers must finish the order.
+    /// The handler or its undo has started, so the workers must finish the order.
     RunStarted,
+    /// That run is one of the undo.
+    UndoStarted,
     /// A keyed call may have run, and its step has got no value from it.
     LeftInDoubt,
     /// A service has refused a call, because it may have forgotten an earlier attempt.
@@ -72,7 +89,7 @@ pub enum Event {
     Provided(Uuid, Row),
     /// The handler has marked an error as final.
     GaveUp,
-    /// The handler has returned.
+    /// The handler or its undo has returned.
     RunEnded,
 }
 
@@ -127,7 +144,7 @@ impl History {
 
         let leaves_doubt = |&(index, start): &(usize, &Entry)| {
             let mut run = entries[index + 1..].iter().filter(|entry| entry.process == start.process);
-            let end = run.find(|entry| entry.event != Event::GaveUp);
+            let end = run.find(|entry| !matches!(entry.event, Event::GaveUp | Event::UndoStarted));
             let Some(Entry { event: Event::RunEnded, at: end, .. }) = end else { return true };
 
             interruptions.iter().any(|time| time.start <= *end + NEAR && start.at <= time.end + NEAR)

@@ -5,17 +5,20 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
 use rpcnet::{
     CallError, Code, Executed,
     prelude::Uuid,
-    requests::{Obstacle, RequestFilter, RequestInfo, RequestsClient, StepState},
+    requests::{Obstacle, RequestFilter, RequestInfo, RequestState, RequestsClient, StepState, UndoState},
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    cancel::Cancel,
+    customer::PlacedOrder,
     history::History,
-    order::{Case, Order, PlacedOrder, Version},
+    order::{CUSTOMERS, Case, Order, Version},
     services::ShopError,
 };
 
@@ -35,14 +38,15 @@ pub struct Operator {
     pub overrides: bool,
     /// Whether it retries each order after a deployment. Otherwise it waits for the next run.
     pub retries: bool,
+    /// Whether each worker has had the undo, so that no cancel may omit it.
+    pub expects_undo: bool,
     /// The orders that have waited for code that fits.
     pub(super) waited: BTreeSet<u32>,
     /// The orders that it has freed or cancelled, because a service has refused a step.
     pub refused: BTreeSet<u32>,
     /// The orders that it has freed for another reason.
     pub(super) freed: BTreeSet<u32>,
-    /// The ids of the steps that each cancelled order has begun. `None` if the cancel has no response.
-    pub(super) cancelled: BTreeMap<u32, Option<Vec<Uuid>>>,
+    pub(super) cancelled: BTreeMap<u32, Cancel>,
     /// Describes each order that has stayed open without a reason.
     pub(super) stuck: BTreeMap<u32, String>,
 }
@@ -54,6 +58,7 @@ impl Operator {
             requests: RequestsClient::new(client.clone(), "Checkout"),
             overrides: false,
             retries: false,
+            expects_undo: false,
             waited: BTreeSet::new(),
             refused: BTreeSet::new(),
             freed: BTreeSet::new(),
@@ -62,12 +67,26 @@ impl Operator {
         }
     }
 
-    /// Cancels an order if it is open and checkout is available.
-    pub async fn cancel(&mut self, order: Order) {
-        let open = self.list().await.unwrap_or_default();
-        if let Some(request) = open.iter().find(|request| belongs_to(request, order)) {
-            let _ = self.cancel_request(order, request.key).await;
+    /// Tries to cancel an open order, and returns its number. In half of the cases, it prefers one that a worker runs.
+    pub async fn cancel_any(&mut self, random: &mut Rng) -> Option<u32> {
+        let mut open = self.list().await.ok()?;
+
+        let is_running = |request: &RequestInfo| request.state == RequestState::Running;
+        if random.bool() && open.iter().any(is_running) {
+            open.retain(is_running);
         }
+
+        let request = random.choice(open)?;
+        let _ = self.cancel(number_of(&request), request.key, false).await;
+        Some(number_of(&request))
+    }
+
+    /// Reads each cancelled request again, after the end of all orders.
+    pub async fn review_cancels(&mut self) -> Result<(), CallError> {
+        for cancel in self.cancelled.values_mut() {
+            cancel.last_state = self.requests.show(cancel.key).await?;
+        }
+        Ok(())
     }
 
     /// Waits until each order has ended, or has named the step or field for which `version` does not fit. All workers must have that version.
@@ -90,8 +109,8 @@ impl Operator {
             unsettled.clear();
             for request in open {
                 let mut orders = orders.iter().map(|placed| placed.order);
-                let order =
-                    orders.find(|order| belongs_to(&request, *order)).expect("a customer has sent it");
+                let number = number_of(&request);
+                let order = orders.find(|order| order.number == number).expect("a customer has sent it");
                 if self.stuck.contains_key(&order.number) {
                     continue;
                 }
@@ -107,8 +126,10 @@ impl Operator {
                     help = self.help(order, version, &request, &history).await;
                     match help {
                         Ok(true) => *failures = request.failures,
-                        Ok(false) if names_misfit(&request, order, version) => {
-                            self.waited.insert(order.number);
+                        Ok(false)
+                            if lacks_undo(&request, version) || names_misfit(&request, order, version) =>
+                        {
+                            self.note_wait(&request, version);
                             continue;
                         }
                         _ => {}
@@ -127,6 +148,17 @@ impl Operator {
         for (number, (request, help)) in unsettled {
             let request = self.requests.show(request.key).await;
             self.stuck.insert(number, format!("it is open under {version:?}: {request:?}, help: {help:?}"));
+        }
+    }
+
+    fn note_wait(&mut self, request: &RequestInfo, version: Version) {
+        let number = number_of(request);
+        self.waited.insert(number);
+
+        match self.cancelled.get_mut(&number) {
+            Some(cancel) if lacks_undo(request, version) => cancel.has_lacked_undo = true,
+            Some(cancel) => cancel.has_lacked_fit = true,
+            None => {}
         }
     }
 
@@ -155,7 +187,7 @@ impl Operator {
             }
             Some(Obstacle::NewStep | Obstacle::UnreachedStep) if overrides && has_harmless_step => {
                 let steps = self.requests.show(key).await?.map(|request| request.steps).unwrap_or_default();
-                if !steps.iter().any(|step| step.name == HARMLESS_STEP && step.state != StepState::Done) {
+                if !steps.iter().any(|step| step.name == HARMLESS_STEP && step.state == StepState::Started) {
                     return Ok(false);
                 }
                 self.requests.skip_step(key, HARMLESS_STEP).await?;
@@ -179,10 +211,13 @@ impl Operator {
         history: &History,
     ) -> Result<bool, CallError> {
         let steps = self.requests.show(key).await?.map(|request| request.steps).unwrap_or_default();
-        let Some(step) = steps.iter().find(|step| step.name == name) else { return Ok(false) };
+
+        // A step of the undo can have the name of an earlier one.
+        let Some(step) = steps.iter().rfind(|step| step.name == name) else { return Ok(false) };
 
         if history.rows(order.number).iter().any(|row| row.step == step.id) {
-            self.cancel_request(order, key).await?;
+            // The step can never get its value, so an undo could not start either.
+            self.cancel(order.number, key, true).await?;
         } else if step.needs_new_id {
             self.requests.allow_step_with_new_id(key, name).await?;
         } else {
@@ -191,17 +226,23 @@ impl Operator {
         Ok(true)
     }
 
-    async fn cancel_request(&mut self, order: Order, key: Uuid) -> Result<(), CallError> {
-        let result = self.requests.cancel(key).await;
-        match &result {
-            Ok(request) => {
-                let steps = request.steps.iter().filter_map(|step| step.id).collect();
-                self.cancelled.insert(order.number, Some(steps));
-            }
-            Err(error) if error.executed() == Executed::No || error.code() == Some(Code::NotFound) => {}
-            Err(_) => _ = self.cancelled.insert(order.number, None),
+    async fn cancel(&mut self, number: u32, key: Uuid, skips_undo: bool) -> Result<(), CallError> {
+        let sent_at = Instant::now();
+        let result = match skips_undo {
+            true => self.requests.cancel_without_undo(key).await,
+            false => self.requests.cancel(key).await,
+        };
+
+        let has_no_effect =
+            |error: &CallError| error.executed() == Executed::No || error.code() == Some(Code::NotFound);
+        if result.as_ref().is_err_and(has_no_effect) {
+            return result.map(drop);
         }
-        result.map(drop)
+
+        let cancel = self.cancelled.entry(number).or_insert_with(|| Cancel::new(key, sent_at));
+        cancel.skips_undo |= skips_undo;
+        cancel.response.get_or_insert((Instant::now(), result?));
+        Ok(())
     }
 
     async fn list(&self) -> Result<Vec<RequestInfo>, CallError> {
@@ -218,9 +259,13 @@ impl Operator {
     }
 }
 
-fn belongs_to(request: &RequestInfo, order: Order) -> bool {
-    request.request_id == Some(order.request_id())
-        && request.caller == Some(format!("spiffe://shop/customer/{}", order.customer()))
+/// The inverse of [`Order::request_id`] and [`Order::customer`].
+fn number_of(request: &RequestInfo) -> u32 {
+    let id = request.request_id.expect("the operator may read ids").as_u128() as u32;
+    let customer = request.caller.as_deref().and_then(|name| name.strip_prefix("spiffe://shop/customer/"));
+    let customer: u32 = customer.and_then(|number| number.parse().ok()).expect("a customer has sent it");
+
+    (id - 1) * CUSTOMERS + customer
 }
 
 fn error_of(request: &RequestInfo) -> &str {
@@ -230,5 +275,17 @@ fn error_of(request: &RequestInfo) -> &str {
 /// Returns whether `version` need not fit the order, and the error names the step or field that differs.
 fn names_misfit(request: &RequestInfo, order: Order, version: Version) -> bool {
     let needs_other_code = request.obstacle.is_some_and(|obstacle| obstacle != Obstacle::Refused);
-    needs_other_code && order.case.misfits(version).iter().any(|name| error_of(request).contains(name))
+    let is_named = |names: &[&str]| names.iter().any(|name| error_of(request).contains(name));
+
+    let is_cancelled = request.undo == Some(UndoState::Pending);
+    needs_other_code
+        && (is_named(order.case.misfits(version))
+            || is_cancelled && is_named(order.case.misfits_of_undo(version)))
+}
+
+/// Returns whether a cancelled order waits for a version with an undo, and its error has that reason.
+fn lacks_undo(request: &RequestInfo, version: Version) -> bool {
+    version == Version::WithoutUndo
+        && request.undo == Some(UndoState::Pending)
+        && error_of(request).contains("this code has no undo")
 }

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use rpcnet::{CallError, prelude::Uuid};
+use rpcnet::prelude::Uuid;
 use serde::{Deserialize, Serialize};
-
-use super::{history::Row, services::ShopError};
 
 /// The customers have their own identities, and use the same request ids.
 pub const CUSTOMERS: u32 = 2;
@@ -17,11 +15,13 @@ pub(super) const REBATE: u32 = 100;
 /// The version of the code of checkout.
 #[derive(Debug, Clone, Copy, PartialEq, clap::ValueEnum)]
 pub enum Version {
+    /// As `Old`, without the undo.
+    WithoutUndo,
     /// Has none of the changes.
     Old,
     /// Has the change of each case.
     New,
-    /// As `New`, without the mistakes of the careless cases.
+    /// As `New`, without the mistakes of the careless cases. Its undo reads each name that the charge has had.
     Mended,
 }
 
@@ -107,6 +107,7 @@ impl Case {
     pub(super) fn misfits(self, version: Version) -> &'static [&'static str] {
         match (self, version) {
             (_, Version::Mended) => &[],
+            (_, Version::WithoutUndo) => self.misfits(Version::Old),
             (Self::RenamedStep, _) | (Self::PatchedRename, Version::Old) => &["charge card"],
             (Self::InsertedStep | Self::RemovedStep, _) => &["fraud check"],
             (Self::PatchedInsertion | Self::PatchedRemoval, Version::Old) => &["fraud check"],
@@ -117,6 +118,15 @@ impl Case {
             (Self::AddedField, Version::Old) => &["catalog"],
             (Self::UnstableLoop, _) => &["reserve", "charge"],
             (Self::CheckInBranch | Self::NestedStep, _) => &["charge"],
+            _ => &[],
+        }
+    }
+
+    /// Returns the further steps for an order that is cancelled: the undo does not read the charge of another version.
+    pub(super) fn misfits_of_undo(self, version: Version) -> &'static [&'static str] {
+        match (self, version) {
+            (Self::RenamedStep | Self::Authorization, Version::New) => &["charge", "refund"],
+            (Self::RenamedStep | Self::Authorization | Self::PatchedRename, Version::Old) => &["refund"],
             _ => &[],
         }
     }
@@ -166,21 +176,5 @@ impl Order {
     /// Returns the cents by which its charge must be below a list price.
     pub(super) fn rebate(self) -> u32 {
         if matches!(self.case, Case::Discount | Case::RenamedField) { REBATE } else { 0 }
-    }
-}
-
-/// An order that its customer has sent.
-#[derive(Debug, Clone)]
-pub struct PlacedOrder {
-    /// The argument of the call.
-    pub order: Order,
-    /// `None` if the customer has left before the call returned.
-    pub result: Option<Result<Row, CallError<ShopError>>>,
-}
-
-impl PlacedOrder {
-    /// Returns whether the customer has got a receipt or a final error.
-    pub fn has_result(&self) -> bool {
-        matches!(self.result, Some(Ok(_) | Err(CallError::App(ShopError::Refused))))
     }
 }

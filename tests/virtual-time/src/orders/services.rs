@@ -109,6 +109,15 @@ pub(super) trait Payment {
 pub(super) trait Shipping {
     #[rpc(on_unknown = "rerun")]
     async fn ship(&self, ctx: Context, request_id: Uuid, order: Order, cents: u32) -> Result<Row, ShopError>;
+
+    #[rpc(on_unknown = "rerun")]
+    async fn recall(
+        &self,
+        ctx: Context,
+        request_id: Uuid,
+        order: Order,
+        cents: u32,
+    ) -> Result<Row, ShopError>;
 }
 
 struct Handler<D>(D);
@@ -120,8 +129,7 @@ impl<D: Database> Handler<D> {
         }
 
         sleep(WORK).await;
-        let row =
-            self.0.commit(ctx, Row { order: order.number, effect, cents, step: ctx.request_id() }).await?;
+        let row = self.0.commit(ctx, Row::new(order, effect, cents, ctx.request_id(), self.0.now())).await?;
         sleep(WORK).await;
         Ok(row)
     }
@@ -161,7 +169,7 @@ impl<D: Database> Payment for Handler<D> {
             return Err(ctx.final_error(ShopError::Refused));
         }
 
-        let row = Row { order: order.number, effect: Effect::Charge, cents, step: Some(request_id) };
+        let row = Row::new(order, Effect::Charge, cents, Some(request_id), self.0.now());
         let call_provider = async |id| {
             self.0.log(order.number, Event::Provided(id, row));
             sleep(WORK).await;
@@ -185,6 +193,10 @@ impl<D: Database> Shipping for Handler<D> {
             return Err(ShopError::Refused);
         }
         self.write(&ctx, order, Effect::Parcel, cents).await
+    }
+
+    async fn recall(&self, ctx: Context, _: Uuid, order: Order, cents: u32) -> Result<Row, ShopError> {
+        self.write(&ctx, order, Effect::Recall, cents).await
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) struct Plan {
     has_one_store: bool,
     pub(super) has_gossip: bool,
     pub(super) outage: Outage,
+    /// The version before the new one, with or without the undo.
+    pub(super) old_version: Version,
     /// The versions that all workers of checkout get after the faults, one after the other.
     pub(super) deployments: [Version; 3],
 }
@@ -60,10 +62,6 @@ pub(super) fn draw_first_fault(random: &mut Rng) -> Duration {
     BUSY / 2 + BUSY.mul_f64(random.f64())
 }
 
-pub(super) fn draw_version(random: &mut Rng) -> Version {
-    if random.bool() { Version::Old } else { Version::New }
-}
-
 impl Plan {
     pub(super) fn draw(random: &mut Rng) -> Self {
         let cause = match random.u8(..9) {
@@ -85,17 +83,29 @@ impl Plan {
             _ => MINUTE.mul_f64(random.f64()),
         };
 
+        let is_old_first = random.bool();
+        let latency = Duration::from_millis(random.u64(0..5));
+        let window = if random.u8(..3) == 0 { SHORT_WINDOW } else { DAY };
+        let has_one_store = random.bool();
+        let outage = Outage { cause, delay: draw_first_fault(random), duration };
+
+        let old_version = if random.u8(..3) == 0 { Version::WithoutUndo } else { Version::Old };
         let (first, second) =
-            if random.bool() { (Version::Old, Version::New) } else { (Version::New, Version::Old) };
+            if is_old_first { (old_version, Version::New) } else { (Version::New, old_version) };
         Self {
-            latency: Duration::from_millis(random.u64(0..5)),
-            window: if random.u8(..3) == 0 { SHORT_WINDOW } else { DAY },
-            has_one_store: random.bool(),
+            latency,
+            window,
+            has_one_store,
             // Gossip would take most of the processor time of a longer outage.
             has_gossip: duration < MINUTE / 4,
-            outage: Outage { cause, delay: draw_first_fault(random), duration },
+            outage,
+            old_version,
             deployments: [first, second, Version::Mended],
         }
+    }
+
+    pub(super) fn draw_version(&self, random: &mut Rng) -> Version {
+        if random.bool() { self.old_version } else { Version::New }
     }
 
     /// Returns the first tier that has the same store.

@@ -6,20 +6,21 @@ use fastrand::Rng;
 use futures_util::future::join_all;
 use rpcnet_cluster::ResilientClient;
 use rpcnet_simulators::orders::{
-    CHECKOUT, Case, Event, History, Operator, Order, PAYMENT, PlacedOrder, Release, TIERS, place_once,
+    CHECKOUT, Case, Event, History, Operator, Order, PAYMENT, PlacedOrder, Release, TIERS, Version, ask_last,
+    place_or_start,
     verdict::{self, End, Verdict},
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
-    plan::{BUSY, Cause, HOUR, LONG_OUTAGE, MINUTE, Outage, Plan, draw_first_fault, draw_version},
+    plan::{BUSY, Cause, HOUR, LONG_OUTAGE, MINUTE, Outage, Plan, draw_first_fault},
     shop::{Process, Shop},
 };
 use crate::{Metric, Report, Scenario, discard_logs, in_virtual_time, sweep};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "durable-orders",
-    description: "random shops finish each durable order through faults, changed handlers and rollbacks",
+    description: "random shops finish or undo each durable order, and report its status, through faults, changed handlers and rollbacks",
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }),
 };
 
@@ -27,6 +28,9 @@ const SEEDS_DEFAULT: u64 = 50;
 
 /// The longest fault of a single worker. It exceeds the timeout of a call.
 const FAULT_MAX: Duration = Duration::from_secs(15);
+
+/// The longest pause before a query or a cancel, and the longest wait of a query.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Runs the seeds on all cores. A single seed also prints its faults and the log of checkout to standard error.
 pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
@@ -39,7 +43,9 @@ pub(crate) fn run_seeds(seeds: Range<u64>) -> Report {
         sweep::run_on_all_cores(&Vec::from_iter(seeds), run).into_iter().unzip();
     let outages_from = |least| outages.iter().filter(|outage| **outage >= least).count();
 
-    let mut metrics = verdict::metrics(&verdicts.concat());
+    let verdicts = verdicts.concat();
+    let mut metrics = verdict::metrics(&verdicts);
+    metrics.extend(verdict::coverage_metrics(&verdicts));
     metrics.extend([
         Metric::informational("outages_5_min", "outages of at least 5 min", outages_from(5 * MINUTE)),
         Metric::informational("outages_hour", "outages of at least an hour", outages_from(HOUR)),
@@ -64,21 +70,22 @@ async fn run_shop(seed: u64, prints_events: bool) -> (Vec<Verdict>, Duration) {
     shop.cluster.network().set_latency(plan.latency);
     shop.stores = std::array::from_fn(|tier| shop.stores[plan.store_of(tier)].clone());
     let has_bug = plan.outage.cause == Cause::Bug;
-    let (workers, clients) = shop.open(|| Release { version: draw_version(&mut random), has_bug }).await;
+    let (workers, clients) = shop.open(|| Release { version: plan.draw_version(&mut random), has_bug }).await;
 
     let mut operator = Operator::new(&clients[0]);
     operator.overrides = random.bool();
     // Waiting takes more processor time with gossip.
     operator.retries = plan.has_gossip;
+    operator.expects_undo = plan.old_version != Version::WithoutUndo;
 
     let outage_at = Instant::now() + plan.outage.delay;
-    let run = Run { shop, plan, outage_at, interruptions: RefCell::default() };
+    let run = Run { shop, plan, outage_at, interruptions: RefCell::default(), cancels: RefCell::default() };
     let orders = run.draw_orders(&mut random);
 
     let placed = join_all(orders.iter().map(|order| run.place(&clients, *order, random.fork())));
     let workers = join_all(workers.into_iter().map(|worker| run.disturb(worker, random.fork())));
-    let cancels = cancel_some(&mut operator, &orders, random.fork());
-    let (placed, mut workers, (), ()) = tokio::join!(placed, workers, cancels, run.inject_outage());
+    let cancels = run.cancel_some(&mut operator, random.fork());
+    let (mut placed, mut workers, (), ()) = tokio::join!(placed, workers, cancels, run.inject_outage());
 
     let stalls_end = orders.iter().map(|order| order.stalls_until).max().unwrap_or_default();
     sleep(stalls_end.saturating_sub(run.shop.now())).await;
@@ -89,24 +96,20 @@ async fn run_shop(seed: u64, prints_events: bool) -> (Vec<Verdict>, Duration) {
         operator.settle(version, &placed, async || run.shop.history()).await;
     }
 
+    ask_last(&clients, &mut placed).await;
+    operator.review_cancels().await.expect("no fault lasts");
+
     let history = run.shop.history();
     if prints_events {
         eprintln!("{:?}\ninterruptions by tier: {:?}", run.plan, run.interruptions.borrow());
-        for PlacedOrder { order, result } in &placed {
-            eprintln!("{order:?}: {result:?}");
+        eprintln!("cancels: {:?}", run.cancels.borrow());
+        for PlacedOrder { order, reply, .. } in &placed {
+            eprintln!("{order:?}: {reply:?}");
             history.entries(order.number).iter().for_each(|entry| eprintln!("  {entry:?}"));
         }
     }
     let verdicts = placed.iter().map(|placed| run.judge(seed, placed, &history, &operator));
     (verdicts.collect(), run.plan.outage.duration)
-}
-
-/// Cancels up to two orders while most orders run.
-async fn cancel_some(operator: &mut Operator, orders: &[Order], mut random: Rng) {
-    for _ in 0..random.u8(..3) {
-        sleep(draw_first_fault(&mut random)).await;
-        operator.cancel(orders[random.usize(..orders.len())]).await;
-    }
 }
 
 struct Run {
@@ -115,6 +118,8 @@ struct Run {
     outage_at: Instant,
     /// For each tier, the times of its kills, pauses, aborted drains and stopped stores.
     interruptions: RefCell<[Vec<Range<Duration>>; TIERS.len()]>,
+    /// The number of the order and the time of each cancel, which interrupts a run too.
+    cancels: RefCell<Vec<(u32, Range<Duration>)>>,
 }
 
 impl Run {
@@ -140,7 +145,35 @@ impl Run {
         sleep(order.placed_at.saturating_sub(self.shop.now())).await;
 
         let patience = if random.u8(..4) == 0 { BUSY.mul_f64(random.f64()) } else { MINUTE };
-        place_once(clients, order, patience).await
+        let mut placed = place_or_start(clients, order, patience, &mut random).await;
+        placed.follow(clients, PAUSE_MAX, &mut random).await;
+
+        if random.u8(..4) == 0 {
+            sleep_until(self.outage_at + self.plan.outage.duration).await;
+            placed.follow(clients, PAUSE_MAX, &mut random).await;
+        }
+        placed
+    }
+
+    /// Cancels up to four orders while most orders run, and up to two when they continue after the outage.
+    async fn cancel_some(&self, operator: &mut Operator, mut random: Rng) {
+        for _ in 0..random.u8(..=4) {
+            sleep(BUSY.mul_f64(random.f64())).await;
+            self.cancel_any(operator, &mut random).await;
+        }
+
+        sleep_until(self.outage_at + self.plan.outage.duration).await;
+        for _ in 0..random.u8(..=2) {
+            sleep(PAUSE_MAX.mul_f64(random.f64())).await;
+            self.cancel_any(operator, &mut random).await;
+        }
+    }
+
+    async fn cancel_any(&self, operator: &mut Operator, random: &mut Rng) {
+        let started_at = self.shop.now();
+        if let Some(number) = operator.cancel_any(random).await {
+            self.cancels.borrow_mut().push((number, started_at..self.shop.now()));
+        }
     }
 
     /// Injects the outage, unless it needs kills or deployments.
@@ -173,7 +206,7 @@ impl Run {
 
         if cause == Cause::Down(worker.tier) || cause == Cause::AllDown {
             sleep_until(self.outage_at).await;
-            let release = Release { version: draw_version(&mut random), ..worker.release };
+            let release = Release { version: self.plan.draw_version(&mut random), ..worker.release };
             self.kill(&mut worker, duration, release).await;
         } else {
             sleep(draw_first_fault(&mut random)).await;
@@ -202,7 +235,7 @@ impl Run {
 
     async fn inject_fault(&self, worker: &mut Process, random: &mut Rng) {
         let duration = FAULT_MAX.mul_f64(random.f64());
-        let release = Release { version: draw_version(random), ..worker.release };
+        let release = Release { version: self.plan.draw_version(random), ..worker.release };
 
         match random.u8(..8) {
             0 | 1 => self.kill(worker, duration, release).await,
@@ -261,7 +294,10 @@ impl Run {
 
     /// Returns whether a step was in doubt for a whole window, or during a crash of a service without `rerun`.
     fn may_be_refused(&self, order: Order, history: &History) -> bool {
-        let interruptions = self.interruptions.borrow();
+        let mut interruptions = self.interruptions.borrow().clone();
+        for (_, time) in self.cancels.borrow().iter().filter(|(number, _)| *number == order.number) {
+            interruptions[CHECKOUT].push(time.clone());
+        }
         let in_doubt_since = |faults: &[Range<Duration>]| history.in_doubt_since(order.number, faults);
 
         if order.case == Case::WithoutRerun
@@ -281,12 +317,13 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use rpcnet_cluster::WorkerRegistry;
-    use rpcnet_simulators::orders::{Effect, Entry, Row};
+    use rpcnet_simulators::orders::{Effect, Entry, Reply, Row};
 
     use super::*;
 
     fn history(effects: &[Effect], cents: u32, events: &[(u32, Event)]) -> History {
-        let rows = effects.iter().map(|&effect| Row { order: 1, effect, cents, step: None });
+        let rows =
+            effects.iter().map(|&effect| Row { order: 1, effect, cents, step: None, at: Duration::ZERO });
         let entry =
             |&(minute, event): &(u32, Event)| Entry { at: MINUTE * minute, process: 0, order: 1, event };
         History::new(rows, events.iter().map(entry))
@@ -298,7 +335,7 @@ mod tests {
         let operator =
             Operator::new(&ResilientClient::new(WorkerRegistry::static_list(["127.0.0.1:1"]).build()));
         let judge = |case, effects: &[Effect], cents| {
-            let placed = PlacedOrder { order: Order::new(1, case, Duration::ZERO), result: None };
+            let placed = PlacedOrder::new(Order::new(1, case, Duration::ZERO), Reply::Left);
             let history = history(effects, cents, &[(0, Event::RunStarted), (0, Event::GaveUp)]);
             verdict::judge(&placed, &history, &operator).end
         };

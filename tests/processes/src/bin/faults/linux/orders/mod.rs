@@ -1,5 +1,6 @@
 //! The shop of the simulator with a certificate per process, through kills, deployments and rollbacks, a restart and a switchover of
-//! PostgreSQL, and an outage of shipping. No customer sends an order twice.
+//! PostgreSQL, and an outage of shipping. Customers place or start orders and ask for their status, and an operator cancels some. No
+//! customer sends an order twice.
 
 mod shop;
 pub(super) mod worker;
@@ -12,17 +13,20 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
+use rpcnet_cluster::ResilientClient;
 use rpcnet_postgres::test_server::TestPostgres;
 use rpcnet_simulators::{
     Metric, Report, format_millis,
     orders::{
-        CHECKOUT, Case, Operator, Order, PAYMENT, PlacedOrder, Release, SHIPPING, TIERS, Version, place_once,
+        CHECKOUT, Case, Operator, Order, PAYMENT, PlacedOrder, Release, SHIPPING, TIERS, Version, ask_last,
+        place_once, place_or_start,
         verdict::{self, continuation_metric, new_orders_metric},
     },
 };
 use rpcnet_tests::process::Signal;
 use tokio::{
-    sync::oneshot,
+    sync::watch,
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep, timeout},
 };
@@ -35,7 +39,7 @@ use super::ProcessScenario;
 
 pub(super) const SCENARIO: ProcessScenario = ProcessScenario {
     name: "durable-orders",
-    description: "the workers finish durable orders through kills, deployments and rollbacks, a restart and a switchover of PostgreSQL, and an outage",
+    description: "the workers finish or undo durable orders through kills, deployments and rollbacks, a restart and a switchover of PostgreSQL, and an outage",
     run: |seed| Box::pin(async move { run(seed).await.map_err(|error| error.to_string()) }),
 };
 
@@ -48,6 +52,12 @@ const BACKLOG_DEFAULT: u32 = 200;
 const ORDER_INTERVAL: Duration = Duration::from_millis(50);
 /// The same during the outage of shipping.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(15);
+
+/// The time between two cancels.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The longest pause before a query, and its longest wait.
+const QUERY_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The time after which the test stops waiting if the number of open orders has not moved towards its goal. It exceeds the longest
 /// delay between two runs.
@@ -71,34 +81,40 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
     operator.overrides = true;
     operator.retries = true;
 
-    let load = test.start_load(ORDER_INTERVAL, plain_order);
+    let mut random = Rng::with_seed(seed);
+    let load = test.start_load(ORDER_INTERVAL, Some(random.fork()), plain_order);
     let kills = test.kill_each_checkout().await?;
     let mut orders = load.stop().await;
 
-    let mut random = fastrand::Rng::with_seed(seed);
-    let load = test.start_load(ORDER_INTERVAL, move |number| {
+    let cancels = start_cancels(operator, random.fork());
+    let load = test.start_load(ORDER_INTERVAL, Some(random.fork()), move |number| {
         Order::draw(number, Case::ALL[random.usize(..Case::ALL.len())], now(), &mut random)
     });
     test.deploy_and_disturb_database().await?;
-    orders.extend(load.stop().await);
+    let (drawn_orders, mut operator) = tokio::join!(load.stop(), cancels.stop());
+    orders.extend(drawn_orders);
 
-    for version in [Version::Old, Version::New, Version::Mended] {
+    for version in [Version::WithoutUndo, Version::New, Version::Mended] {
         test.deploy_checkout(Release { version, has_bug: false }).await?;
         let history = async || test.shop.read_history().await.expect("PostgreSQL runs");
         operator.settle(version, &orders, history).await;
     }
+    ask_last(&test.shop.clients(), &mut orders).await;
+    operator.review_cancels().await?;
+    let followed_orders = orders.len();
+
     // Only a service without `rerun` may refuse a step after its crash.
     let is_refused =
         |order: &Order| operator.refused.contains(&order.number) && order.case != Case::WithoutRerun;
     let refused = orders.iter().filter(|placed| is_refused(&placed.order)).count();
 
-    let load = test.start_load(BACKLOG_INTERVAL, plain_order);
+    let load = test.start_load(BACKLOG_INTERVAL, None, plain_order);
     let (open_orders, outage) = test.pile_up_orders(backlog).await;
     orders.extend(load.stop().await);
 
     test.start_tier(SHIPPING).await?;
     let (returned_at, old_orders) = (Instant::now(), test.postgres.sql("SELECT now()"));
-    let load = test.start_load(ORDER_INTERVAL, plain_order);
+    let load = test.start_load(ORDER_INTERVAL, None, plain_order);
     test.wait_until_finished(&format!("opened_at < '{old_orders}'")).await;
     let backlog_time = returned_at.elapsed();
 
@@ -127,7 +143,9 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
         Metric::with_goal("left_open", "open requests at the end", left_open, "0", left_open == 0),
     ];
     let verdicts = orders.iter().chain(&new_orders).map(|order| verdict::judge(order, &history, &operator));
-    metrics.extend(verdict::metrics(&Vec::from_iter(verdicts)));
+    let verdicts = Vec::from_iter(verdicts);
+    metrics.extend(verdict::metrics(&verdicts));
+    metrics.extend(verdict::coverage_metrics(&verdicts[..followed_orders]));
 
     Ok(Report {
         setup: format!(
@@ -187,7 +205,8 @@ impl Test {
         Ok(kills)
     }
 
-    /// The bug of the new version keeps orders open during the restart. After the rollback, they continue during the switchover.
+    /// The bug of the new version keeps orders open during the restart. After the rollback to code without the undo, they continue during
+    /// the switchover.
     async fn deploy_and_disturb_database(&mut self) -> rpcnet::Result<()> {
         sleep(2 * SECOND).await;
         for tier in [PAYMENT, SHIPPING] {
@@ -202,7 +221,7 @@ impl Test {
         self.postgres.start_again();
         sleep(3 * SECOND).await;
 
-        self.deploy_checkout(Release { version: Version::Old, has_bug: false }).await?;
+        self.deploy_checkout(Release { version: Version::WithoutUndo, has_bug: false }).await?;
         let former_primary = self.postgres.switch_over();
         sleep(SECOND).await;
         drop(former_primary);
@@ -252,21 +271,55 @@ impl Test {
         count.parse().expect("a count is a number")
     }
 
-    /// Places one order per `interval`, which `order` creates from its number.
-    fn start_load(&self, interval: Duration, mut order: impl FnMut(u32) -> Order + Send + 'static) -> Load {
+    /// Places one order per `interval`, which `order` creates from its number. With `random`, the customers also use `start` and `status`.
+    fn start_load(
+        &self,
+        interval: Duration,
+        mut random: Option<Rng>,
+        mut order: impl FnMut(u32) -> Order + Send + 'static,
+    ) -> Task<Vec<PlacedOrder>> {
         let (clients, next_order) = (self.shop.clients(), Arc::clone(&self.next_order));
-        let (stop, mut stopped) = oneshot::channel();
+        let (stop, mut stopped) = watch::channel(());
 
-        let task = tokio::spawn(async move {
+        let handle = tokio::spawn(async move {
             let mut calls = JoinSet::new();
-            while timeout(interval, &mut stopped).await.is_err() {
-                let (clients, order) = (clients.clone(), order(next_order.fetch_add(1, Relaxed)));
-                calls.spawn(async move { place_once(&clients, order, Duration::MAX).await });
+            while timeout(interval, stopped.changed()).await.is_err() {
+                let order = order(next_order.fetch_add(1, Relaxed));
+                calls.spawn(send(clients.clone(), order, random.as_mut().map(Rng::fork), stopped.clone()));
             }
             calls.join_all().await
         });
-        Load { stop, task }
+        Task { stop, handle }
     }
+}
+
+/// Sends an order. With `random`, it also follows the order until the load stops.
+async fn send(
+    clients: Vec<ResilientClient>,
+    order: Order,
+    random: Option<Rng>,
+    mut stopped: watch::Receiver<()>,
+) -> PlacedOrder {
+    let Some(mut random) = random else { return place_once(&clients, order, Duration::MAX).await };
+
+    let mut placed = place_or_start(&clients, order, Duration::MAX, &mut random).await;
+    tokio::select! {
+        () = placed.follow(&clients, QUERY_TIME_MAX, &mut random) => {}
+        _ = stopped.changed() => {}
+    }
+    placed
+}
+
+fn start_cancels(mut operator: Operator, mut random: Rng) -> Task<Operator> {
+    let (stop, mut stopped) = watch::channel(());
+
+    let handle = tokio::spawn(async move {
+        while timeout(CANCEL_INTERVAL, stopped.changed()).await.is_err() {
+            operator.cancel_any(&mut random).await;
+        }
+        operator
+    });
+    Task { stop, handle }
 }
 
 /// Reads a number twice per second, until it is 0 or has stopped falling. Returns its last value.
@@ -284,16 +337,16 @@ async fn wait_for_zero(read: impl Fn() -> u32) -> u32 {
     }
 }
 
-/// Customers that place orders at a fixed rate.
-struct Load {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<Vec<PlacedOrder>>,
+/// The customers or the operator, which make calls at a fixed rate.
+struct Task<T> {
+    stop: watch::Sender<()>,
+    handle: JoinHandle<T>,
 }
 
-impl Load {
-    /// Stops the load, and waits for its calls.
-    async fn stop(self) -> Vec<PlacedOrder> {
+impl<T> Task<T> {
+    /// Stops the task, and waits for its calls.
+    async fn stop(self) -> T {
         drop(self.stop);
-        self.task.await.expect("the load does not panic")
+        self.handle.await.expect("the task does not panic")
     }
 }

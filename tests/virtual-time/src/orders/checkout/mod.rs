@@ -1,4 +1,6 @@
-//! The durable checkout with all its cases and versions, and the call of its customers.
+//! The durable checkout with all its cases and versions.
+
+mod undo;
 
 use std::time::Duration;
 
@@ -7,11 +9,11 @@ use rpcnet::{Executed, Reason, prelude::*};
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{
     history::{Effect, Event, Row},
-    order::{Case, Order, PlacedOrder, REBATE, Version},
+    order::{Case, Order, REBATE, Version},
     services::{Database, PaymentClient, ShippingClient, ShopError, WORK},
 };
 
@@ -32,15 +34,21 @@ pub struct Release {
     pub has_bug: bool,
 }
 
-#[rpc_trait]
-trait Checkout {
+#[rpc_trait(name = "Checkout")]
+trait CheckoutWithoutUndo {
     #[rpc(durable)]
     async fn place(&self, ctx: Context, request_id: Uuid, order: Order) -> Result<Row, ShopError>;
 }
 
+#[rpc_trait]
+pub(super) trait Checkout {
+    #[rpc(durable, undo)]
+    async fn place(&self, ctx: Context, request_id: Uuid, order: Order) -> Result<Row, ShopError>;
+}
+
 #[rpc_trait(name = "Checkout")]
-trait NewCheckout {
-    #[rpc(durable)]
+pub(super) trait NewCheckout {
+    #[rpc(durable, undo)]
     async fn place(
         &self,
         ctx: Context,
@@ -85,29 +93,25 @@ pub(super) fn serve(app: App, release: Release, database: impl Database) -> App 
     let till = Till { release, database, payment, shipping };
 
     match release.version {
+        Version::WithoutUndo => app.service(CheckoutWithoutUndoServer::new(till)),
         Version::Old => app.service(CheckoutServer::new(till)),
         Version::New | Version::Mended => app.service(NewCheckoutServer::new(till)),
     }
 }
 
-/// Sends an order in a single attempt, and leaves after `patience`. `clients` has one client per customer.
-pub async fn place_once(clients: &[ResilientClient], order: Order, patience: Duration) -> PlacedOrder {
-    let client = clients[order.customer() as usize].attempts_max(1);
-
-    let call = async {
-        match order.case {
-            Case::Discount => {
-                NewCheckoutClient::new(client).place(order.request_id(), order, Some(REBATE)).await
-            }
-            _ => CheckoutClient::new(client).place(order.request_id(), order).await,
-        }
-    };
-    PlacedOrder { order, result: timeout(patience, call).await.ok() }
+impl<D: Database> CheckoutWithoutUndo for Till<D> {
+    async fn place(&self, ctx: Context, request_id: Uuid, order: Order) -> Result<Row, ShopError> {
+        NewCheckout::place(self, ctx, request_id, order, None).await
+    }
 }
 
 impl<D: Database> Checkout for Till<D> {
     async fn place(&self, ctx: Context, request_id: Uuid, order: Order) -> Result<Row, ShopError> {
         NewCheckout::place(self, ctx, request_id, order, None).await
+    }
+
+    async fn undo_place(&self, ctx: Context, request_id: Uuid, order: Order) -> Result<(), ShopError> {
+        NewCheckout::undo_place(self, ctx, request_id, order, None).await
     }
 }
 
@@ -126,9 +130,19 @@ impl<D: Database> NewCheckout for Till<D> {
         run.log(Event::RunEnded);
         result
     }
+
+    async fn undo_place(&self, ctx: Context, _: Uuid, order: Order, _: Option<u32>) -> Result<(), ShopError> {
+        let run = Run { till: self, ctx: &ctx, order };
+
+        run.log(Event::RunStarted);
+        run.log(Event::UndoStarted);
+        let result = Box::pin(run.undo()).await;
+        run.log(Event::RunEnded);
+        result
+    }
 }
 
-/// One run of the handler.
+/// One run of the handler, or of its undo.
 struct Run<'a, D> {
     till: &'a Till<D>,
     ctx: &'a Context,
@@ -163,7 +177,7 @@ impl<D: Database> Run<'_, D> {
         }
 
         sleep(WORK).await;
-        let receipt = Row { order: number, effect: Effect::Receipt, cents, step: None };
+        let receipt = Row::new(self.order, Effect::Receipt, cents, None, self.now());
         self.till.database.complete(self.ctx, receipt).await
     }
 
@@ -275,12 +289,12 @@ impl<D: Database> Run<'_, D> {
                     self.log(Event::LeftInDoubt);
                     Err(ShopError::failed("the audit log is full"))
                 }
-                Ok(_) => Ok(true),
-                Err(CallError::App(ShopError::Refused)) => Ok(false),
+                Ok(row) => Ok(Some(row)),
+                Err(CallError::App(ShopError::Refused)) => Ok(None),
                 Err(error) => Err(ShopError::failed(error)),
             }
         };
-        let is_paid = self.ctx.run_step("charge", charge).await?;
+        let is_paid = self.ctx.run_step("charge", charge).await?.is_some();
         if is_paid { Ok(()) } else { Err(self.give_up()) }
     }
 
@@ -311,7 +325,7 @@ impl<D: Database> Run<'_, D> {
     }
 
     fn book_courier(&self, id: Uuid, cents: u32) -> CallResult {
-        let row = Row { order: self.order.number, effect: Effect::Parcel, cents, step: Some(id) };
+        let row = Row::new(self.order, Effect::Parcel, cents, Some(id), self.now());
         self.log(Event::Provided(id, row));
 
         if self.is_stalled() {
@@ -411,7 +425,7 @@ impl<D: Database> Run<'_, D> {
     }
 
     fn is_new(&self) -> bool {
-        self.till.release.version != Version::Old
+        matches!(self.till.release.version, Version::New | Version::Mended)
     }
 
     fn is_stalled(&self) -> bool {
