@@ -25,6 +25,10 @@ trait Partners {
     async fn charge(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
     async fn refund(&self, request_id: Uuid, charge: u64) -> rpcnet::Result<()>;
     async fn confirm(&self, request_id: Uuid, charge: u64) -> rpcnet::Result<()>;
+}
+
+#[rpc_trait]
+trait Shipping {
     async fn ship(&self, ctx: Context, request_id: Uuid, cents: u64) -> rpcnet::Result<String>;
     async fn recall(&self, request_id: Uuid, parcel: String) -> rpcnet::Result<()>;
 }
@@ -34,6 +38,7 @@ trait Partners {
 struct Ledger {
     effects: Arc<Mutex<Vec<&'static str>>>,
     is_shipping_down: bool,
+    has_no_shipping_worker: bool,
     has_parcel_left: bool,
 }
 
@@ -63,7 +68,9 @@ impl Partners for Ledger {
         self.add("mail").await;
         Ok(())
     }
+}
 
+impl Shipping for Ledger {
     async fn ship(&self, ctx: Context, _request_id: Uuid, _cents: u64) -> rpcnet::Result<String> {
         if self.is_shipping_down {
             return Err(ctx.not_executed(AppError::msg("the carrier is down")));
@@ -86,7 +93,7 @@ impl Partners for Ledger {
 struct Till {
     payment: PartnersClient<AnyChannel>,
     mail: PartnersClient<AnyChannel>,
-    shipping: PartnersClient<AnyChannel>,
+    shipping: ShippingClient<AnyChannel>,
 }
 
 // ANCHOR: handler
@@ -123,7 +130,7 @@ async fn wire(settings: AppBuilder, ledger: Ledger) -> rpcnet::Result<App> {
         settings.with_server(|server| server.allow_steps(["spiffe://prod/workers/shop"])).bind().await?;
 
     let client = || PartnersClient::new(app.channel());
-    let till = Till { payment: client(), mail: client(), shipping: client() };
+    let till = Till { payment: client(), mail: client(), shipping: ShippingClient::new(app.channel()) };
 
     // ANCHOR: right
     let app = app
@@ -134,7 +141,12 @@ async fn wire(settings: AppBuilder, ledger: Ledger) -> rpcnet::Result<App> {
         .allow("rpcnet/change_request", ["spiffe://prod/clients/web"]); // `cancel`
     // ANCHOR_END: right
 
-    Ok(app.service(PartnersServer::new(ledger)).allow("Partners/*", ["spiffe://prod/workers/shop"]))
+    let app =
+        app.service(PartnersServer::new(ledger.clone())).allow("Partners/*", ["spiffe://prod/workers/shop"]);
+    if ledger.has_no_shipping_worker {
+        return Ok(app);
+    }
+    Ok(app.service(ShippingServer::new(ledger)).allow("Shipping/*", ["spiffe://prod/workers/shop"]))
 }
 
 // ANCHOR: front
@@ -201,7 +213,6 @@ async fn the_front_cancels_an_order_that_waits_for_shipping() -> rpcnet::Result<
     let id = cluster.request_id();
     CheckoutClient::new(web.client()).start().place(id, 500).await?;
 
-    // The first run has failed at `ship`, and the second has not started.
     sleep(Duration::from_millis(2_500)).await;
 
     let denied = RequestsClient::new(other.client(), "Checkout").cancel(id).await.unwrap_err();
@@ -216,6 +227,26 @@ async fn the_front_cancels_an_order_that_waits_for_shipping() -> rpcnet::Result<
 
     let order = RequestsClient::new(web.client(), "Checkout").show(id).await?.unwrap();
     assert_eq!(order.undo, Some(UndoState::Done));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_of_shipping_delays_no_refund() -> rpcnet::Result<()> {
+    let times = (0..8).map(|number| 2_500 + number * 1_437).chain([10_010]);
+
+    for (cancel_after_ms, has_no_worker) in times.flat_map(|time| [(time, false), (time, true)]) {
+        let ledger =
+            Ledger { is_shipping_down: true, has_no_shipping_worker: has_no_worker, ..Ledger::default() };
+        let cluster = TestCluster::new(1);
+        let (web, id) = (start_shop(&cluster, &ledger).await?, cluster.request_id());
+
+        CheckoutClient::new(web.client()).start().place(id, 500).await?;
+        sleep(Duration::from_millis(cancel_after_ms)).await;
+        RequestsClient::new(web.client(), "Checkout").cancel(id).await?;
+
+        sleep(Duration::from_secs(15)).await;
+        assert_eq!(ledger.effects(), ["charge", "mail", "refund"], "{cancel_after_ms} ms, {has_no_worker}");
+    }
     Ok(())
 }
 

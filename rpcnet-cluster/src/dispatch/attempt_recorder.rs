@@ -63,6 +63,7 @@ pub(super) struct AttemptRecorder {
     ticket: Ticket,
     is_hedged: bool,
     is_parallel: bool,
+    is_status: bool,
     /// Whether the response stream has ended at the deadline of its call.
     has_expired: bool,
     /// The start of the attempt, and later the end of its request stream.
@@ -72,7 +73,7 @@ pub(super) struct AttemptRecorder {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The request stream has not ended. Its duration depends on the caller.
+    /// The request stream has not ended, or the call is a `status`. Its duration does not depend on the worker.
     Sending,
     Waiting,
     /// The method has returned a stream.
@@ -85,7 +86,8 @@ impl AttemptRecorder {
     #[inline]
     pub(super) fn start(permit: InFlightGuard, request: &Request, routing: Routing, now: Instant) -> Self {
         let key = HealthKey { method: request.method, selection: routing.selection };
-        let stage = if request.items.is_some() { Stage::Sending } else { Stage::Waiting };
+        let is_status = request.verb() == Some(rpcnet::workspace::Verb::Status);
+        let stage = if request.items.is_some() || is_status { Stage::Sending } else { Stage::Waiting };
 
         // A healthy worker can be silent for seconds: it waits for the lease of the worker that got the first attempt.
         let may_wait_for_lease = request.prior_attempt.is_some_and(|prior| prior.sent_to_other_target);
@@ -114,6 +116,7 @@ impl AttemptRecorder {
             ticket,
             is_hedged: routing.is_hedged,
             is_parallel: routing.is_parallel,
+            is_status,
             has_expired: false,
             measured_from: now,
             stage,
@@ -138,7 +141,7 @@ impl AttemptRecorder {
     #[inline]
     pub(super) fn handle_outcome(&mut self, outcome: Result<Reply, Failure>) -> Result<Response, Failure> {
         match &outcome {
-            Ok(reply) if reply.is_replayed => self.handle_replayed(),
+            Ok(reply) if reply.is_replayed || self.is_status => self.handle_replayed(),
             Ok(reply) if reply.response.kind != ResponseKind::Ok => self.handle_error(&reply.response),
             Ok(reply) if reply.response.items.is_some() => self.handle_responded(true),
             Ok(reply) => {

@@ -126,7 +126,7 @@ impl WorkerSelection {
     pub(crate) fn serves(&self, worker: &Worker, request: &Request) -> bool {
         self.selects(worker)
             && worker.may_serve(&request.name)
-            && !worker.endpoint().lacks_method(request.method)
+            && !worker.endpoint().lacks_method(request.method_of_request())
     }
 
     /// Returns the store that all workers of a method share for as long as this snapshot is valid.

@@ -166,7 +166,7 @@ impl TestStore {
     /// Returns an error if the record of the call is not in this store, if the store is unavailable, or if a rerun has taken over.
     pub async fn commit<T: Serialize>(&self, context: &Context, response: &T) -> Result<(), StoreError> {
         let claimed = ClaimedRecord::from_context(context, self)?;
-        let response = claimed.response_for(StoredResponse::from_result(Ok::<_, &()>(response))?);
+        let response = claimed.response_for(StoredResponse::from_result(Ok::<_, &()>(response))?)?;
         let outcome = RequestOutcome::Responded(response);
 
         claimed.report(RequestOutcome::Unknown);

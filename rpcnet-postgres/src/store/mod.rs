@@ -212,7 +212,7 @@ impl PostgresStore {
 
     /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
     /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`, unless a
-    /// [step](Context::run_step) of the request has no value.
+    /// [step](Context::run_step) of the request has no value, or the handler is an undo.
     ///
     /// Either the data and the record both exist, and a repeat gets the result, or neither exists. So a method with
     /// `#[rpc(on_unknown = "rerun")]` changes its data exactly once within [`PostgresSettings::window`], even if servers crash or pause.
@@ -231,7 +231,7 @@ impl PostgresStore {
         result: Result<T, E>,
     ) -> Result<Result<T, E>, CommitError> {
         let claimed = ClaimedRecord::from_context(context, self)?;
-        let response = claimed.response_for(StoredResponse::from_result(result.as_ref())?);
+        let response = claimed.response_for(StoredResponse::from_result(result.as_ref())?)?;
 
         commit::commit(&self.records, &claimed, transaction, response).await?;
         Ok(result)

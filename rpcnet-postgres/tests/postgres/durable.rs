@@ -6,6 +6,7 @@ mod expiry;
 mod operator;
 mod schema;
 mod shared_writes;
+mod undo;
 mod worker;
 
 use std::{collections::BTreeSet, time::Instant};

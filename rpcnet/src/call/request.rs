@@ -144,9 +144,10 @@ impl Request {
         Some(self.options.verb()?.0)
     }
 
-    /// Returns the method to which the request id belongs. A call and its `start` are the same request.
+    /// Returns the method to which the request id belongs. A call and its `start` are the same request. For `rpcnet-cluster`.
+    #[doc(hidden)]
     #[inline]
-    pub(crate) fn method_of_request(&self) -> MethodId {
+    pub fn method_of_request(&self) -> MethodId {
         self.options.verb().map_or(self.method, |(_, method)| method)
     }
 
@@ -400,8 +401,11 @@ impl Request {
             terms.add_wait(waited);
         }
 
+        // A server that lacks `start` can have the record of its request.
+        let is_query = terms.handover.is_some_and(|handover| handover.is_query());
+
         CallHead {
-            method: self.method,
+            method: if is_query { self.method_of_request() } else { self.method },
             timeout,
             fingerprint: self.fingerprint,
             request_id: self.request_id,

@@ -97,7 +97,8 @@ impl<Client: DurableMethods, C> DurableCalls<Client, C> {
 
     /// Like [`status`](Self::status), but waits for up to `wait` while the request is open.
     ///
-    /// It returns [`RequestStatus::Open`] earlier if the call has a shorter deadline, or if its worker shuts down.
+    /// It returns [`RequestStatus::Open`] earlier if the call has a shorter deadline, if its worker shuts down, or if
+    /// half of the calls that its connection allows are in use.
     pub fn status_within(&self, wait: Duration) -> Client::Status<&Self> {
         Client::status(self, wait)
     }

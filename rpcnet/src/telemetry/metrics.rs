@@ -80,7 +80,16 @@ pub fn call_durations(side: Side) -> Vec<CallDurations> {
 #[doc(hidden)]
 pub fn durations_by_handler() -> impl Iterator<Item = (Option<MethodName>, CallDurations)> {
     let served = BTreeMap::from_iter(merge(Side::Server, |key| key.method));
-    let name = move |id| Some(served.get(&Some(id))?.method.clone());
+
+    // A durable method that is only started runs without a served call.
+    let name = move |id| match served.get(&Some(id)) {
+        Some(calls) => Some(calls.method.clone()),
+        None => MethodLayout::all()
+            .into_iter()
+            .map(|layout| layout.descriptor.path)
+            .find(|path| MethodId::from_name(path) == id)
+            .map(MethodName::Static),
+    };
 
     merge(Side::Client, |key| key.handler).into_iter().map(move |(id, calls)| (id.and_then(&name), calls))
 }

@@ -114,3 +114,30 @@ async fn forty_callers_that_retry_once_and_leave_cause_no_further_operations() {
     // Each caller can have a last look under way.
     assert!(after_retries <= without_retries + 40, "{without_retries}, then {after_retries}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_thousand_callers_that_wait_in_status_again_and_again_share_a_few_operations_per_second() {
+    let store = MeteredStore::new();
+    let checkout = local_checkout(store.clone(), |ctx, _| async move {
+        Ok(ctx.run_step("label", |_| std::future::pending::<Outcome>()).await?)
+    });
+    let idle = store.operations_during(sleep(MINUTE)).await;
+    store.store.set_latency(Duration::from_millis(30));
+
+    let mut callers = JoinSet::<()>::new();
+    for id in (1..=1000).map(Uuid::from_u128) {
+        checkout.start().place(id, 5).await.unwrap();
+        sleep(Duration::from_millis(7)).await;
+
+        let checkout = checkout.clone();
+        callers.spawn(async move {
+            loop {
+                checkout.status_within(7 * SECOND).place(id).await.unwrap();
+            }
+        });
+    }
+    sleep(5 * SECOND).await;
+
+    let waiting = store.operations_during(sleep(MINUTE)).await;
+    assert!(waiting <= idle + 4 * 60 && callers.try_join_next().is_none(), "{idle}, then {waiting}");
+}

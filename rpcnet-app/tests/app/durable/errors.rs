@@ -102,17 +102,14 @@ async fn the_mark_is_ignored_before_a_rerun_has_reached_the_earlier_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_names_the_mark_for_a_recorded_error_and_not_for_an_outage() {
+async fn the_caller_learns_of_the_mark_after_a_recorded_error_and_not_after_an_outage() {
     for (cents, names_mark) in [(DECLINED, true), (5, false)] {
         let mut shop = Shop::start().await;
         shop.set_warehouse_down(true);
         shop.deploy(plain_order).await;
 
-        let warnings = Warnings::capture();
-        shop.assert_continued(cents).await;
-
-        let lines = warnings.lines_with("the workers run it again");
-        assert_eq!(lines[0].contains("final_error"), names_mark, "{lines:?}");
+        let error = shop.assert_continued(cents).await.to_string();
+        assert_eq!(error.contains("final_error"), names_mark, "{error}");
     }
 }
 

@@ -13,7 +13,9 @@ mod limits;
 mod operator;
 mod outages;
 mod parallel;
+mod start;
 mod steps;
+mod undo;
 mod visibility;
 
 use std::{fmt::Display, sync::Arc, time::Duration};

@@ -140,7 +140,7 @@ fn parse_claimed(rows: &[PgRow], sent_at: Instant) -> Result<Vec<ClaimedRequest>
             let facts = RequestFacts {
                 gap_since: rows::parse_since(row, "gap_micros", sent_at)?,
                 accepts_dropped_fields: row.try_get("accepts_dropped_fields")?,
-                holds: false,
+                ..RequestFacts::default()
             };
             claimed.push(ClaimedRequest {
                 record: rows::parse_record(row)?,

@@ -56,6 +56,8 @@ async fn select(
     let ids = Vec::from_iter(ids.iter().map(|id| format!("{:032x}", id.to_bits()))).join(",");
 
     // With joins, the planner could read both tables whole.
+    //
+    // A call stores its request without a flush. A lock is the least write whose commit waits for all earlier ones.
     let query = format!(
         "SET LOCAL jit = off; SET LOCAL enable_seqscan = off; \
          SELECT uuid_send(wanted) AS wanted, {REQUEST_COLUMNS}, {}, {arguments} AS arguments, r.fence, {response} AS response, \
@@ -66,20 +68,17 @@ async fn select(
          FROM unnest('{{{ids}}}'::uuid[]) wanted \
          LEFT JOIN LATERAL (SELECT r AS whole, r.* FROM {schema}.records r WHERE r.id = wanted OFFSET 0) r ON true \
          LEFT JOIN LATERAL (SELECT * FROM {schema}.requests q WHERE q.id = wanted OFFSET 0) q ON true \
-         WHERE r.id IS NOT NULL OR q.id IS NOT NULL",
+         WHERE r.id IS NOT NULL OR q.id IS NOT NULL; \
+         SELECT FROM {schema}.record_store WHERE EXISTS ( \
+             SELECT FROM {schema}.requests q WHERE id = ANY ('{{{ids}}}'::uuid[]) AND failures = 0 AND kept_until IS NULL \
+             AND NOT EXISTS (SELECT FROM {schema}.steps WHERE request = q.id OFFSET 0) \
+         ) FOR KEY SHARE",
         rows::last_step_sql(schema),
     );
 
     let mut found = BTreeMap::new();
     for row in rows_with(&run(records, &query, Duration::ZERO).await?, "found_state") {
         found.insert(RecordId::from_bits(u128::from_be_bytes(row.try_get("wanted")?)), parse_found(row)?);
-    }
-
-    // A call stores its request without a flush. A lock is the least write whose commit waits for all earlier ones.
-    let may_be_unflushed =
-        |found: &FoundRequest| matches!(found.state, FoundState::Open { failures: 0, last_step: None, .. });
-    if found.values().any(may_be_unflushed) {
-        run(records, &format!("SELECT FROM {schema}.record_store FOR KEY SHARE"), Duration::ZERO).await?;
     }
     Ok(found)
 }

@@ -36,7 +36,7 @@ CREATE TABLE rpcnet.steps (
     is_error boolean NOT NULL,      -- whether the value is the error of the called method
     is_optional boolean NOT NULL,   -- whether a run need not reach it
     accepts_dropped_fields boolean NOT NULL,
-    has_no_effect boolean NOT NULL, -- whether its keyed call was not executed, or has a recorded error
+    has_no_effect boolean NOT NULL, -- whether its keyed call was never executed
     is_undo boolean NOT NULL,
     call_state text,                -- sent, interrupted, failed or answered
     name bytea NOT NULL,
@@ -226,9 +226,25 @@ BEGIN
     RETURN v_result;
 END $$;
 
+-- For a run whose claim a cancel with an undo has taken. Keeps the next run waiting for p_lease, or with NULL, stores the steps and lets it
+-- start. Only a cancel adds 1 to the fence of a request.
+CREATE FUNCTION rpcnet.delay_undo(p_id uuid, p_fence bigint, p_steps rpcnet.step_change[], p_lease interval) RETURNS text
+LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+    v_result text := rpcnet.write_and_lock(p_id, p_fence + 1, p_steps, true);
+BEGIN
+    IF v_result = 'stored' THEN
+        UPDATE rpcnet.records SET state = CASE WHEN p_lease IS NULL THEN 'unknown' ELSE state END,
+            ends_at = clock_timestamp() + coalesce(p_lease, '0') WHERE id = p_id;
+        UPDATE rpcnet.requests SET run_at = clock_timestamp() WHERE id = p_id AND p_lease IS NULL AND run_at IS NOT NULL;
+    END IF;
+    RETURN v_result;
+END $$;
+
 -- Like rpcnet.write_steps, before a run. The steps of the request are in their table from then on.
 CREATE FUNCTION rpcnet.write_facts(
-    p_id uuid, p_fence bigint, p_steps rpcnet.step_change[], p_gap_age interval, p_accepts_dropped_fields boolean, p_holds boolean
+    p_id uuid, p_fence bigint, p_steps rpcnet.step_change[], p_gap_age interval, p_accepts_dropped_fields boolean, p_holds boolean,
+    p_adds_undo boolean
 ) RETURNS text LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
     v_result text := rpcnet.write_and_lock(p_id, p_fence, p_steps, false);
@@ -237,7 +253,8 @@ BEGIN
         UPDATE rpcnet.records SET check_at = rpcnet.pin() WHERE id = p_id AND check_at <> rpcnet.pin();
         UPDATE rpcnet.requests SET steps_in = 'steps',
             gap_since = CASE WHEN p_gap_age IS NOT NULL THEN least(gap_since, clock_timestamp() - p_gap_age) END,
-            accepts_dropped_fields = p_accepts_dropped_fields, run_at = CASE WHEN NOT p_holds THEN run_at END
+            accepts_dropped_fields = p_accepts_dropped_fields, run_at = CASE WHEN NOT p_holds THEN run_at END,
+            has_undo = has_undo OR p_adds_undo
             WHERE id = p_id;
     END IF;
     RETURN v_result;
@@ -273,7 +290,7 @@ BEGIN
         RETURN;
     END IF;
 
-    claimed.fence := greatest(rpcnet.new_fence(p_token), r.fence + 1);
+    claimed.fence := greatest(rpcnet.new_fence(p_token), r.fence + 2);
     UPDATE rpcnet.records SET fence = claimed.fence, token = p_token, ends_at = v_now + p_lease, kept_for = greatest(kept_for, p_window),
         is_rerun = true, state = 'running' WHERE id = q.id;
 
@@ -381,12 +398,11 @@ BEGIN
         RETURN false;
     END IF;
 
-    -- A run notices the new fence at its next renewal, so it has dropped its steps when its lease ends.
+    -- The new fence keeps a run from further steps and from its commit. No claim precedes the end of its lease: see rpcnet.delay_undo.
     UPDATE rpcnet.requests SET cancelled_by = coalesce(p_operator, session_user), has_undo = true,
-        run_at = greatest(clock_timestamp(), CASE WHEN r.state = 'running' THEN rpcnet.end_of(r) END),
-        failures = 0, crashes = 0, lane = 0, step = NULL, error = NULL, obstacle = NULL, is_refused = false
+        run_at = clock_timestamp(), failures = 0, crashes = 0, lane = 0, step = NULL, error = NULL, obstacle = NULL, is_refused = false
         WHERE id = p_id;
-    UPDATE rpcnet.records SET fence = fence + 1, state = 'unknown', ends_at = clock_timestamp(), check_at = rpcnet.pin() WHERE id = p_id;
+    UPDATE rpcnet.records SET fence = fence + 1, ends_at = rpcnet.end_of(r), check_at = rpcnet.pin() WHERE id = p_id;
     RETURN true;
 END $$;
 

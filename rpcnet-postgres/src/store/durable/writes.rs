@@ -107,11 +107,16 @@ pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Writte
             format!("respond({claim_and_steps}, {})", bytea(Some(&response.to_bytes())))
         }
         WriteKind::Release(next) => format!("leave_open({claim_and_steps}, {})", next_run_sql(next)),
+        WriteKind::DelayUndo => {
+            format!("delay_undo({claim_and_steps}, {})", interval(records.settings.lease))
+        }
+        WriteKind::ReleaseToUndo => format!("delay_undo({claim_and_steps}, NULL)"),
         WriteKind::Facts(facts) => format!(
-            "write_facts({claim_and_steps}, {}, {}, {})",
+            "write_facts({claim_and_steps}, {}, {}, {}, {})",
             age_sql(facts.gap_since),
             facts.accepts_dropped_fields,
-            facts.holds
+            facts.holds,
+            facts.adds_undo
         ),
     };
 

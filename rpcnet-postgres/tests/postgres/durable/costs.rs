@@ -13,7 +13,7 @@ const RUNS: &str = r"open_request\(|write_steps|leave_open|respond\(|ORDER BY s.
 const OPERATOR: &str = "request_state|ORDER BY s.number|head_start";
 const COUNTS_AND_SWEEPS: &str = "by_step|mark_ended|forget_requests|sweep_pins";
 
-fn start_counting_postgres() -> TestPostgres {
+pub(super) fn start_counting_postgres() -> TestPostgres {
     let postgres =
         TestPostgres::spawn_with(&["shared_preload_libraries=pg_stat_statements", "autovacuum=off"]);
     postgres.sql("CREATE EXTENSION pg_stat_statements");
@@ -24,7 +24,7 @@ fn reset_counts(postgres: &TestPostgres) {
     postgres.sql("SELECT pg_stat_statements_reset()");
 }
 
-fn statements_of(kind: &str) -> String {
+pub(super) fn statements_of(kind: &str) -> String {
     format!("pg_stat_statements WHERE query ~ '{kind}' AND query !~ 'pg_stat_statements'")
 }
 
@@ -45,14 +45,14 @@ async fn count_background_blocks(postgres: &TestPostgres) -> u64 {
     postgres.sql(&blocks).parse().unwrap()
 }
 
-/// Returns the blocks of the next poll, which has a statement for each of three lanes of three methods.
+/// Returns the blocks of the next poll, which has a statement for each of three lanes of four methods.
 async fn count_poll_blocks(postgres: &TestPostgres) -> u64 {
     let statements = statements_of(POLLS);
     reset_counts(postgres);
-    wait_until(postgres, &format!("sum(calls) >= 9 FROM {statements}")).await;
+    wait_until(postgres, &format!("sum(calls) >= 12 FROM {statements}")).await;
 
     let blocks =
-        format!("SELECT ceil(9 * sum(shared_blks_hit + shared_blks_read) / sum(calls)) FROM {statements}");
+        format!("SELECT ceil(12 * sum(shared_blks_hit + shared_blks_read) / sum(calls)) FROM {statements}");
     postgres.sql(&blocks).parse().unwrap()
 }
 

@@ -71,7 +71,10 @@ async fn lists_have_the_states_the_filters_and_the_pages() {
     assert_eq!(worker.listed(|filter| filter.caller = Some(NOTE.into())).await, [0; 0]);
     assert_eq!(worker.listed(|filter| filter.older_than = Some(Duration::from_secs(3600))).await, [1]);
     assert_eq!(worker.listed(|filter| filter.older_than = Some(Duration::MAX)).await, [0; 0]);
-    assert_eq!(worker.requests.show(Uuid::from_u128(6)).await.unwrap(), None);
+    assert_eq!(
+        worker.requests.show(Uuid::from_u128(6)).await.unwrap().unwrap().state,
+        RequestState::Finished
+    );
 
     let mut first = RequestFilter::default();
     first.limit = Some(3);

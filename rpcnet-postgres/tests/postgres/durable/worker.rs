@@ -39,6 +39,10 @@ pub(super) trait Orders {
     #[rpc(durable)]
     async fn place(&self, ctx: Context, request_id: Uuid, note: String) -> Result<i64, PayError>;
 
+    /// Like `place`. The test also plays its undo, whose run has the note `undo`.
+    #[rpc(durable, undo)]
+    async fn book(&self, ctx: Context, request_id: Uuid) -> Result<i64, PayError>;
+
     /// Runs one step per item, and returns the sum of their numbers.
     #[rpc(durable)]
     async fn pack(
@@ -103,6 +107,14 @@ impl Orders for Shop {
         let (sender, result) = oneshot::channel();
         let _ = self.runs.send(Run { ctx, note, result: sender });
         result.await.unwrap_or(Err(PayError::Failed("the test has ended".to_owned())))
+    }
+
+    async fn book(&self, ctx: Context, id: Uuid) -> Payment {
+        self.place(ctx, id, String::new()).await
+    }
+
+    async fn undo_book(&self, ctx: Context, id: Uuid) -> Result<(), PayError> {
+        self.place(ctx, id, "undo".to_owned()).await.map(drop)
     }
 
     async fn pack(&self, ctx: Context, _: Uuid, items: u32, fails_once: bool) -> Payment {

@@ -74,9 +74,19 @@ impl ClaimedRecord {
 
     /// Returns the response with which a result of the handler ends the request. After an undo, it stays cancelled. For the stores of
     /// RpcNet.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error for the `Err` of an undo, which would look like its success.
     #[doc(hidden)]
-    pub fn response_for(&self, result: StoredResponse) -> StoredResponse {
-        if self.is_undo { StoredResponse::cancellation() } else { result }
+    pub fn response_for(&self, result: StoredResponse) -> Result<StoredResponse, StoreError> {
+        match self.is_undo {
+            true if result.is_error() => Err(StoreError::EncodingFailed(
+                "an undo can commit only `Ok`; return its error, or pass it through `Context::final_error` for an operator".to_owned(),
+            )),
+            true => Ok(StoredResponse::cancellation()),
+            false => Ok(result),
+        }
     }
 
     pub(crate) fn of_durable_method(self, is_undo: bool) -> Self {

@@ -22,7 +22,7 @@ pub struct StepRow {
     pub in_doubt_since: Option<Instant>,
     /// The keyed call that it has made since then.
     pub call: Option<StepCallMark>,
-    /// Whether its last run has proved that it has no effect: its keyed call was not executed, or has a recorded error.
+    /// Whether its last run has proved that it has no effect: its keyed call was never executed.
     pub has_no_effect: bool,
     /// Whether it belongs to the undo of its request. Such steps follow all others.
     pub is_undo: bool,
@@ -137,6 +137,11 @@ pub enum WriteKind {
     Respond(StoredResponse),
     /// Ends the claim, and leaves the request open. A held request stays held.
     Release(NextRun),
+    /// For a run whose claim a cancel with an undo has taken: keeps the next run waiting for another lease. For each other run, the
+    /// result is [`StoreError::Fenced`](crate::store::StoreError::Fenced).
+    DelayUndo,
+    /// Like `DelayUndo`, but stores the outcomes of the steps, and lets the next run start.
+    ReleaseToUndo,
 }
 
 /// The facts about a request that a conversion or an operator adds.
@@ -148,6 +153,8 @@ pub struct RequestFacts {
     pub accepts_dropped_fields: bool,
     /// Whether the write holds the request for an operator. A store does not return it.
     pub holds: bool,
+    /// Whether the write gives the request an undo. A store does not return it either.
+    pub adds_undo: bool,
 }
 
 /// The result of a write with a valid fence.

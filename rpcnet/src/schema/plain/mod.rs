@@ -193,7 +193,8 @@ impl PlainService {
 
 impl PlainMethod {
     fn new(method: &MethodSchema, arguments: Vec<Member>, result: Shape, error: Option<Shape>) -> Self {
-        let MethodSchema { docs, kind, idempotency, durable, timeout_ms, resume, cursor, .. } = method.clone();
+        let MethodSchema { docs, kind, idempotency, durable, timeout_ms, resume, cursor, .. } =
+            method.clone();
         Self { docs, kind, idempotency, durable, timeout_ms, resume, cursor, arguments, result, error }
     }
 

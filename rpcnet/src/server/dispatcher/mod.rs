@@ -123,8 +123,12 @@ impl RequestDispatcher {
 
         // Each part holds the one that follows it, so the path is built from its end.
         let detached = Arc::new(DetachedCalls::new(Arc::clone(&admission), has_layers));
-        let durable =
-            Arc::new(DurableCalls::new(Arc::clone(&keyed), Arc::clone(&detached), settings.durable_host));
+        let durable = Arc::new(DurableCalls::new(
+            Arc::clone(&keyed),
+            Arc::clone(&detached),
+            settings.durable_host,
+            settings.limits.calls_max,
+        ));
         settings.operator_methods.start(&durable, &router);
         let launcher = Launcher::new(Arc::clone(&keyed), Arc::clone(&detached), Arc::clone(&durable));
         let queue = CallQueue::new(Arc::clone(&admission), Arc::clone(&keyed), launcher);

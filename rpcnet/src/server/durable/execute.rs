@@ -17,7 +17,7 @@ use crate::{
     call::{Context, KeyedExecution, Response},
     codec::Codecs,
     idempotency::{
-        DurableRequest, NextRun, Obstacle, WriteKind, Written,
+        DurableRequest, NextRun, Obstacle, RequestFacts, WriteKind, Written,
         store::{StoreError, StoredResponse},
     },
     server::{
@@ -89,6 +89,15 @@ async fn run_passes(
     };
     let mut first_misfit = None;
 
+    // A later cancel can come from SQL, or from a worker without this code.
+    if has_undo(route) && !held.request.has_undo {
+        let facts = RequestFacts { adds_undo: true, ..held.facts };
+        if let Err(error) = held.write(Vec::new(), WriteKind::Facts(facts)).await {
+            return end_without_store(engine, &held.request, &error);
+        }
+        Arc::make_mut(&mut held.request).has_undo = true;
+    }
+
     // Each run decodes the stored arguments.
     call.payload = Bytes::new();
 
@@ -115,6 +124,10 @@ async fn run_passes(
 
         let result = match (run.committed_response(), result) {
             (Some(response), _) => return end_after_commit(held, &run, response).await,
+            (None, Err(StoreError::Fenced)) => {
+                held.release_to_undo().await;
+                return end_without_store(engine, &run.request, &StoreError::Fenced);
+            }
             (None, Err(error)) => return end_without_store(engine, &held.request, &error),
             (None, Ok(result)) => result,
         };
@@ -140,6 +153,10 @@ async fn run_passes(
     leave_open(engine, held, &failure, is_step).await
 }
 
+fn has_undo(route: &Route) -> bool {
+    route.method.is_some_and(|method| method.descriptor.undo)
+}
+
 /// Returns the reason why this worker cannot undo a cancelled request.
 fn obstacle_of_undo(route: &Route, held: &HeldRequest, progress: &Progress) -> Option<Failure> {
     if !progress.phase().is_undo() {
@@ -151,7 +168,7 @@ fn obstacle_of_undo(route: &Route, held: &HeldRequest, progress: &Progress) -> O
             Severity::Held,
             "an earlier release may have run steps without storing them, so its undo could miss one",
         )
-    } else if route.method.is_some_and(|method| method.descriptor.undo) {
+    } else if has_undo(route) {
         return None;
     } else {
         (
@@ -208,6 +225,19 @@ async fn run_handler(
         result = handler => Ok(result),
         error = write_steps(held, run) => Err(error),
     };
+
+    // Suppose that a call waits for a worker during an outage. Dropped, it would be in doubt, and the refund would wait for the outage.
+    if matches!(result, Err(StoreError::Fenced)) && run.end() {
+        let steps = poll_fn(|cx| match Pin::new(&mut execution).poll(cx) {
+            Poll::Pending if run.progress.lock().has_running_step() => Poll::Pending,
+            _ => Poll::Ready(()),
+        });
+        tokio::select! {
+            biased;
+            () = held.delay_undo() => {}
+            () = steps => {}
+        }
+    }
 
     // The permits stay until the last write, so that admission also limits the runs that wait for the store.
     *permits = std::mem::take(&mut execution.request.permits);
@@ -326,7 +356,9 @@ fn unmarked_error(tolerated: Option<&Failure>, text: &str) -> Failure {
     let message = format!(
         "the method has returned an error (if it is a refusal and no outage, pass exactly that value through `Context::final_error`): {text}"
     );
-    after_step(tolerated, message)
+
+    // After the error of a step, an operator more likely has an outage than a mistake.
+    Failure { message, ..after_step(tolerated, format!("the method has returned an error: {text}")) }
 }
 
 /// `tolerated` is the failure of a step that has not kept the handler from ending the request.
@@ -423,7 +455,7 @@ async fn leave_open(engine: &Engine, held: HeldRequest, failure: &Failure, is_st
 
     report::log_failure(&request, &next, failure.outlook());
     RunEnd::Failed(match is_step {
-        true => report::incomplete(failure.outlook(), &report::describe_stop(&next.stop, true)),
+        true => report::stopped(failure.outlook(), &next.stop, true),
         false => failure.to_status(),
     })
 }

@@ -27,6 +27,9 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// The time between two writes that delay an undo. Leases are several times as long.
+const UNDO_DELAY_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The right to run or change an open request. Dropping it makes the request due again.
 #[derive(Debug)]
 pub(super) struct HeldRequest {
@@ -138,9 +141,32 @@ impl HeldRequest {
     }
 
     /// Makes the last write, with the changes of the run. After an error, the request is due when its claim has expired.
-    pub(super) async fn end(self, kind: WriteKind) -> Result<Written, StoreError> {
-        let steps = self.last_changes();
-        self.end_with(steps, kind).await
+    pub(super) async fn end(mut self, kind: WriteKind) -> Result<Written, StoreError> {
+        let result = self.write(self.last_changes(), kind).await;
+
+        match result {
+            Err(StoreError::Fenced) => self.release_to_undo().await,
+            _ => self.is_released = true,
+        }
+        result
+    }
+
+    /// Keeps the undo waiting while the run that its cancel has stopped finishes its steps. Returns if there is no such cancel.
+    pub(super) async fn delay_undo(&self) {
+        while self.request.has_undo
+            && matches!(self.write(Vec::new(), WriteKind::DelayUndo).await, Ok(Written::Stored))
+        {
+            sleep(UNDO_DELAY_INTERVAL).await;
+        }
+    }
+
+    /// Ends a run that has lost its claim. After a cancel, its steps would otherwise be in doubt, and would have to run again.
+    pub(super) async fn release_to_undo(mut self) {
+        if let Some(run) = self.run.as_ref().filter(|_| self.request.has_undo) {
+            let outcomes = run.progress.lock().take_outcomes();
+            let _ = self.write(outcomes, WriteKind::ReleaseToUndo).await;
+        }
+        self.is_released = true;
     }
 
     /// Like [`end`](Self::end), for the changes of an operator.

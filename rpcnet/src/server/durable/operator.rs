@@ -108,7 +108,7 @@ impl Operator {
             (Action::Retry, _) => self.retry(id, row).await,
             (action, _) => {
                 self.permit(id, &row, &action).await?;
-                self.retry(id, row).await
+                self.retry(id, row).await.map_err(after_change)
             }
         }
     }
@@ -136,9 +136,9 @@ impl Operator {
         self.calls.engine.runner_needed.notify_one();
 
         // Only now is the list of its own steps final. Another operator can have been faster, and so can the handler.
-        match self.read_again(row).await.map_err(|status| status.with_executed(Executed::Unknown))? {
+        match self.read_again(row).await.map_err(after_change)? {
             Some(row) if row.state == RequestState::Finished => Err(has_finished(id, &row)),
-            Some(row) => self.with_details(row).await,
+            Some(row) => self.with_details(row).await.map_err(after_change),
             None => Err(has_ended(id)),
         }
     }
@@ -374,6 +374,11 @@ fn has_finished(id: Uuid, row: &RequestRow) -> Status {
 fn has_ended(id: Uuid) -> Status {
     let message = format!("request {id} is not open any more: it has just ended, and was not changed");
     Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
+}
+
+/// An error that follows a change must not tell the operator that nothing has happened.
+fn after_change(status: Status) -> Status {
+    status.with_executed(Executed::Unknown)
 }
 
 fn refused(message: String) -> Status {

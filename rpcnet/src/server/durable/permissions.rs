@@ -42,7 +42,7 @@ impl Obstructed<'_> {
                  and allow the step with a new id (`--new-id`)"
             ));
         }
-        Ok(StepRow { in_doubt_since: None, call: None, earlier_calls: None, has_no_effect: true, ..row })
+        Ok(StepRow { in_doubt_since: None, call: None, earlier_calls: None, ..row })
     }
 
     fn allow_out_of_order(&mut self, name: &str) -> Result<StepRow, String> {
@@ -75,7 +75,7 @@ impl Obstructed<'_> {
             None => self.refused_step(name, &[Obstacle::Refused])?,
         };
         let new = self.phase.new_row(self.key, row.number as usize, name);
-        Ok(StepRow { id, waits_for: row.waits_for, has_no_effect: true, ..new })
+        Ok(StepRow { id, waits_for: row.waits_for, ..new })
     }
 
     fn skip(&mut self, name: &str) -> Result<StepRow, String> {

@@ -59,11 +59,25 @@ pub(super) fn incomplete(outlook: Outlook, problem: &str) -> Status {
     Status::with_code(code, Reason::StepIncomplete, Executed::Unknown, message)
 }
 
+/// Returns the error for a caller of a request whose last run has ended with `stop`.
+///
+/// A step gets no advice: its own request calls again, and stores the text for operators.
+pub(super) fn stopped(outlook: Outlook, stop: &Stop, is_step: bool) -> Status {
+    let problem = describe_stop(stop, is_step);
+    let status = incomplete(outlook, &problem);
+
+    match outlook {
+        _ if !is_step => status,
+        Outlook::Held => status.with_message(format!("this request waits for an operator: {problem}")),
+        _ => status.with_message(format!("the workers continue this request: {problem}")),
+    }
+}
+
 /// Describes the last failed run for a caller.
 ///
 /// Its error can name hosts and quote providers. An ordinary caller gets it only if it comes from the rules for steps. A step gets each
 /// one, so that the outer request shows the root cause.
-pub(super) fn describe_stop(stop: &Stop, is_step: bool) -> String {
+fn describe_stop(stop: &Stop, is_step: bool) -> String {
     let is_public = stop.obstacle.is_some_and(|obstacle| obstacle != Obstacle::Refused);
 
     match (&stop.step, &stop.error) {

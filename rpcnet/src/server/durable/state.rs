@@ -23,6 +23,8 @@ use crate::{
 pub(crate) struct DurableCalls {
     pub(super) engine: Arc<Engine>,
     pub(super) detached: Arc<DetachedCalls>,
+    /// The calls of a connection that no long wait for a status may use.
+    pub(super) reserved_calls: usize,
     host: Option<Arc<dyn DurableHost>>,
 }
 
@@ -65,11 +67,12 @@ impl DurableCalls {
         keyed: Arc<KeyedCalls>,
         detached: Arc<DetachedCalls>,
         host: Option<Arc<dyn DurableHost>>,
+        calls_max: u32,
     ) -> Self {
         let watcher = Watcher::new(Arc::clone(&keyed.cache.records));
         let engine =
             Engine { keyed, watcher, warned_calls: WarnedCalls::default(), runner_needed: Notify::new() };
-        Self { engine: Arc::new(engine), detached, host }
+        Self { engine: Arc::new(engine), detached, reserved_calls: calls_max as usize / 2, host }
     }
 
     /// Returns an empty name for a server without a node.

@@ -28,7 +28,16 @@ pub(crate) fn status(
     let ReceivedRequest { context, payload, permits, .. } = request;
     let engine = Arc::clone(&calls.engine);
     let name = engine.keyed.identify(route, &context)?;
-    let wait = StatusQuery::decode(&payload)?;
+    let mut wait = StatusQuery::decode(&payload)?;
+
+    // The buyers that wait during an outage must leave room on the connection of their front for its new orders.
+    if permits
+        ._connection
+        .as_ref()
+        .is_some_and(|permit| permit.semaphore().available_permits() < calls.reserved_calls)
+    {
+        wait = wait.min(PAUSE_MAX);
+    }
 
     Ok(Box::pin(async move {
         let _permits = permits;

@@ -103,5 +103,5 @@ fn still_open(is_held: bool, stop: &Stop, context: &Context) -> Status {
         Some(_) => Outlook::Stuck,
         None => Outlook::Retried,
     };
-    report::incomplete(outlook, &report::describe_stop(stop, context.head().step_of.is_some()))
+    report::stopped(outlook, stop, context.head().step_of.is_some())
 }

@@ -1,6 +1,10 @@
 //! Reads the state of requests for the callers that wait for them. All callers of a worker share one query at a time.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -10,18 +14,19 @@ use tokio::{
 
 use crate::{
     base::{Status, task},
-    idempotency::{FoundRequest, FoundState, Records, store::RecordId},
+    idempotency::{DurableStore, FoundRequest, FoundState, Records, store::RecordId},
     server::call::detached::aborted_status,
 };
 
-/// The pauses between two looks at an open request, which double.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses between two looks at an open request, which double. Each ends at a multiple of its length, so that requests share a query.
+const PAUSE_MIN: Duration = Duration::from_millis(8);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(512);
 
 /// The maximum number of requests in one query.
 const BATCH_MAX: usize = 2000;
 
 type Look = Result<Option<FoundRequest>, Status>;
+type Batch = BTreeMap<RecordId, Vec<oneshot::Sender<Look>>>;
 
 /// The time at which a caller needs the state of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,26 +41,38 @@ pub(super) struct Watcher {
     records: Arc<Records>,
     state: Mutex<State>,
     /// Wakes the task before its next look.
-    is_due_earlier: Notify,
+    is_due_now: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     watched: BTreeMap<RecordId, Watched>,
+    /// The requests that are not in the running query.
+    queue: BTreeSet<(Instant, RecordId)>,
+    /// The time from which the ends of pauses count.
+    epoch: Instant,
     has_task: bool,
 }
 
-/// It outlives its callers by one pause, so a caller that asks again at once causes no further query.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Watched {
     callers: Vec<oneshot::Sender<Look>>,
     pause: Duration,
-    due_at: Instant,
+    /// Its place in the queue.
+    due_at: Option<Instant>,
+    /// Whether its last pause has ended without a caller. It stays for one more, so a caller that asks again causes no further query.
+    is_idle: bool,
 }
 
 impl Watcher {
     pub(super) fn new(records: Arc<Records>) -> Arc<Self> {
-        Arc::new(Self { records, state: Mutex::default(), is_due_earlier: Notify::new() })
+        let state = State {
+            watched: BTreeMap::new(),
+            queue: BTreeSet::new(),
+            epoch: Instant::now(),
+            has_task: false,
+        };
+        Arc::new(Self { records, state: Mutex::new(state), is_due_now: Notify::new() })
     }
 
     /// Returns the result of a query that starts after this call.
@@ -66,30 +83,25 @@ impl Watcher {
         }
 
         // The shared query omits a large response.
-        let store = self.records.durable_store().expect("a server with a durable method has such a store");
-        store.find(record, false).await.map_err(|error| self.records.handle_side_error(&error))
+        self.store().find(record, false).await.map_err(|error| self.records.handle_side_error(&error))
     }
 
     /// Ends the pause of a request that this worker has just changed.
     pub(super) fn handle_change(&self, record: RecordId) {
-        if let Some(watched) = self.state.lock().watched.get_mut(&record) {
-            watched.due_at = Instant::now();
-            self.is_due_earlier.notify_one();
+        if self.state.lock().schedule(record, Instant::now()) {
+            self.is_due_now.notify_one();
         }
     }
 
     fn subscribe(self: &Arc<Self>, record: RecordId, pace: Pace) -> oneshot::Receiver<Look> {
-        let (now, (sender, receiver)) = (Instant::now(), oneshot::channel());
+        let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
 
-        let new = Watched { callers: Vec::new(), pause: Duration::ZERO, due_at: now };
-        let watched = state.watched.entry(record).or_insert(new);
-        watched.callers.push(sender);
-        if pace == Pace::Now {
-            watched.due_at = watched.due_at.min(now);
-        }
-        if watched.due_at <= now {
-            self.is_due_earlier.notify_one();
+        let is_new = !state.watched.contains_key(&record);
+        state.watched.entry(record).or_default().callers.push(sender);
+        if is_new || pace == Pace::Now {
+            state.schedule(record, Instant::now());
+            self.is_due_now.notify_one();
         }
 
         if !std::mem::replace(&mut state.has_task, true) {
@@ -99,65 +111,114 @@ impl Watcher {
     }
 
     async fn run(self: Arc<Self>) {
-        loop {
-            let (batch, next_at) = self.state.lock().take_due(Instant::now());
-
-            match next_at {
-                _ if !batch.is_empty() => self.query(batch).await,
-                Some(next_at) => _ = timeout_at(next_at, self.is_due_earlier.notified()).await,
-                None => return,
+        while let Some((batch, next_at)) = self.take_due() {
+            if batch.is_empty() {
+                let _ = timeout_at(next_at, self.is_due_now.notified()).await;
+            } else {
+                self.query(batch).await;
             }
         }
     }
 
-    async fn query(&self, batch: BTreeMap<RecordId, Vec<oneshot::Sender<Look>>>) {
-        let store = self.records.durable_store().expect("a server with a durable method has such a store");
-        let ids = Vec::from_iter(batch.keys().copied());
-        let mut found = store.find_all(&ids).await.map_err(|error| self.records.handle_side_error(&error));
+    /// Returns the callers of the next query, and the time of the one after it. Returns `None` if the task must end.
+    fn take_due(&self) -> Option<(Batch, Instant)> {
+        let (now, mut state) = (Instant::now(), self.state.lock());
+        let batch = state.take_due(now);
 
+        let next_at = state.queue.first().map(|(time, _)| *time);
+        state.has_task = !state.watched.is_empty();
+        state.has_task.then(|| (batch, next_at.unwrap_or(now)))
+    }
+
+    async fn query(&self, batch: Batch) {
+        let ids = Vec::from_iter(batch.keys().copied());
+        let mut found =
+            self.store().find_all(&ids).await.map_err(|error| self.records.handle_side_error(&error));
+
+        // The pause starts only now, so a slow store gets fewer queries.
+        let now = Instant::now();
         for (record, callers) in batch {
             let look = found.as_mut().map(|found| found.remove(&record)).map_err(|error| error.clone());
-            if !matches!(look, Ok(Some(FoundRequest { state: FoundState::Open { .. }, .. }))) {
-                // The next caller must not wait for a state that cannot change any more.
-                self.handle_change(record);
+            match look {
+                Ok(Some(FoundRequest { state: FoundState::Open { .. }, .. })) => {
+                    self.state.lock().pause(now, record)
+                }
+                _ => self.state.lock().end(now, record),
             }
+
             for caller in callers {
                 // Sending fails if the caller has left.
                 let _ = caller.send(look.clone());
             }
         }
     }
+
+    fn store(&self) -> &dyn DurableStore {
+        self.records.durable_store().expect("a server with a durable method has such a store")
+    }
 }
 
 impl State {
-    /// Returns the callers of the next query, and the time at which a request is due. Without such a time, the task must end.
-    fn take_due(
-        &mut self,
-        now: Instant,
-    ) -> (BTreeMap<RecordId, Vec<oneshot::Sender<Look>>>, Option<Instant>) {
-        self.watched.retain(|_, watched| {
-            watched.callers.retain(|caller| !caller.is_closed());
-            !watched.callers.is_empty() || now < watched.due_at
-        });
+    fn take_due(&mut self, now: Instant) -> Batch {
+        let mut batch = Batch::new();
 
-        let next_at = self.watched.values().map(|watched| watched.due_at).min();
-        self.has_task = next_at.is_some();
-        if next_at.is_none_or(|time| now < time) {
-            return (BTreeMap::new(), next_at);
+        while batch.len() < BATCH_MAX
+            && let Some((due_at, record)) = self.queue.first().copied()
+            && due_at <= now
+        {
+            self.queue.pop_first();
+            let watched = self.watched.get_mut(&record).expect("the queue has only watched requests");
+            watched.due_at = None;
+
+            let mut callers = std::mem::take(&mut watched.callers);
+            callers.retain(|caller| !caller.is_closed());
+            let was_idle = std::mem::replace(&mut watched.is_idle, callers.is_empty());
+
+            if !callers.is_empty() {
+                batch.insert(record, callers);
+            } else if was_idle {
+                self.watched.remove(&record);
+            } else {
+                self.pause(now, record);
+            }
+        }
+        batch
+    }
+
+    /// Makes a request due at `time` at the latest. Returns false if it is not watched.
+    fn schedule(&mut self, record: RecordId, time: Instant) -> bool {
+        let Some(watched) = self.watched.get_mut(&record) else { return false };
+
+        if let Some(earlier) = watched.due_at {
+            self.queue.remove(&(earlier, record));
+        }
+        let due_at = watched.due_at.map_or(time, |earlier| earlier.min(time));
+        watched.due_at = Some(due_at);
+
+        self.queue.insert((due_at, record));
+        true
+    }
+
+    fn pause(&mut self, now: Instant, record: RecordId) {
+        let Some(watched) = self.watched.get_mut(&record) else { return };
+        watched.pause = (watched.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+
+        let passed = (now - self.epoch).as_nanos() % watched.pause.as_nanos();
+        let due_at = now + watched.pause - Duration::from_nanos(passed as u64);
+        self.schedule(record, due_at);
+    }
+
+    /// Stops watching a request that is not open, unless a caller has arrived during its query.
+    fn end(&mut self, now: Instant, record: RecordId) {
+        let Some(watched) = self.watched.get(&record) else { return };
+        if !watched.callers.is_empty() {
+            self.schedule(record, now);
+            return;
         }
 
-        // A request also joins a query in the second half of its pause, so that all requests fall into step.
-        let mut due =
-            Vec::from_iter((self.watched.iter_mut()).filter(|(_, watched)| {
-                !watched.callers.is_empty() && watched.due_at <= now + watched.pause / 2
-            }));
-        due.sort_by_key(|(_, watched)| watched.due_at);
-
-        let take = |(record, watched): (&RecordId, &mut Watched)| {
-            watched.pause = (watched.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-            watched.due_at = now + watched.pause;
-            (*record, std::mem::take(&mut watched.callers))
-        };
-        (due.into_iter().take(BATCH_MAX).map(take).collect(), next_at)
+        if let Some(due_at) = watched.due_at {
+            self.queue.remove(&(due_at, record));
+        }
+        self.watched.remove(&record);
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn end_with_error(route: &Route, context: &Context, error: Response) 
         _ if is_decided(route, &error, missing) => return RunEnd::Responded(error),
 
         // A step would store the error as its result, and never call again.
-        _ if is_step => "the method has failed without `Context::final_error`",
+        _ if is_step => "the method has failed with an error that is not final",
         _ if passes_on_refusal(context, missing) => return RunEnd::Undecided(error),
         // Suppose that the first run has charged, and this one fails before it gets that receipt.
         _ if context.is_rerun() => {
@@ -76,7 +76,9 @@ fn without_result(route: &Route, is_step: bool, cause: &str, error: &Response) -
     }
 
     // After `OutcomeUnknown`, a step waits for an operator.
-    let reason = if is_step { Reason::StepIncomplete } else { Reason::OutcomeUnknown };
-    status(Code::Unavailable, reason, "a retry with the same request id runs the method again")
-        .with_retry_after(RERUN_DELAY)
+    let (reason, advice) = match is_step {
+        true => (Reason::StepIncomplete, "the next run of its step calls it again"),
+        false => (Reason::OutcomeUnknown, "a retry with the same request id runs the method again"),
+    };
+    status(Code::Unavailable, reason, advice).with_retry_after(RERUN_DELAY)
 }

@@ -12,7 +12,7 @@ const PURE_PATHS: &[&str] = &[
     "rpcnet/src/server/durable/permissions.rs",
     "rpcnet/src/server/durable/schedule.rs",
     "rpcnet/src/server/durable/steps/failure.rs",
-    "rpcnet/src/server/durable/steps/progress.rs",
+    "rpcnet/src/server/durable/steps/progress",
     "rpcnet/src/server/admission/scheduler/",
     "rpcnet/src/server/listen/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",

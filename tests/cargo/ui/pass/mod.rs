@@ -2,6 +2,7 @@
 
 pub mod computed_docs;
 pub mod conditional_methods;
+pub mod durable_methods;
 pub mod every_kind_of_method;
 pub mod futures_are_send;
 pub mod generic_bounds;

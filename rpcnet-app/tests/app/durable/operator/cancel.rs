@@ -30,7 +30,7 @@ async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_beyond_the_windo
 
     let order = requests.cancel(ID).await.unwrap();
     assert_eq!((order.state, order.cancelled_by.as_deref()), (RequestState::Cancelled, Some(OPERATOR)));
-    assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::Started)]);
+    assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::NotExecuted)]);
 
     shop.set_warehouse_down(false);
     shop.store.set_window(MINUTE);
@@ -150,7 +150,7 @@ async fn an_order_with_a_result_cannot_be_cancelled() {
     let (shop, requests) = Shop::secured_with_open_order().await;
     shop.assert_finishes().await;
 
-    assert_fails(requests.cancel(ID).await, Code::NotFound, "it has its result");
+    assert_fails(requests.cancel(ID).await, Code::NotFound, "it has finished with success");
     assert_eq!(shop.place(5).await.unwrap(), 5);
 }
 

@@ -42,6 +42,8 @@ pub struct MemoryRecords {
 struct Record {
     fingerprints: [u128; 2],
     fence: u64,
+    /// The fence before a cancel with an undo, until the next claim.
+    cancelled_fence: Option<u64>,
     /// The end of the lease while the request runs, and then the end of the request.
     ends_at: Instant,
     /// Whether the last run has not reported its end.
@@ -259,6 +261,7 @@ impl MemoryRecords {
 
         self.last_fence += 1;
         (record.fence, record.ends_at, record.is_running) = (self.last_fence, now + self.lease, true);
+        record.cancelled_fence = None;
 
         self.requests.update(id, |row| {
             let value_count = row.steps.iter().filter(|step| step.value.is_some()).count();
@@ -282,7 +285,12 @@ impl MemoryRecords {
     }
 
     pub(super) fn write(&mut self, write: &StepWrite) -> Result<Written, StoreError> {
-        let StepWrite { record: id, fence, ref steps, ref kind } = *write;
+        let StepWrite { record: id, mut fence, ref steps, ref kind } = *write;
+        if matches!(kind, WriteKind::DelayUndo | WriteKind::ReleaseToUndo) {
+            let record = self.find(id).filter(|record| record.cancelled_fence == Some(fence));
+            fence = record.ok_or(StoreError::Fenced)?.fence;
+        }
+
         let record = self.held(id, fence)?;
         let has_response = record.response.is_some();
         if !has_response && !record.is_running {
@@ -307,7 +315,8 @@ impl MemoryRecords {
             WriteKind::Progress | WriteKind::Marks => {}
             WriteKind::Facts(facts) => {
                 self.requests.update(id, |row| {
-                    row.facts = RequestFacts { holds: false, ..*facts };
+                    row.facts = RequestFacts { holds: false, adds_undo: false, ..*facts };
+                    row.request.has_undo |= facts.adds_undo;
                     row.run_at.take_if(|_| facts.holds);
                 });
             }
@@ -320,6 +329,11 @@ impl MemoryRecords {
                     row.run_at = row.run_at.and(next.run_in).map(|delay| now + delay);
                     (row.history, row.stop) = (next.history, next.stop.clone());
                 });
+            }
+            WriteKind::DelayUndo => self.held(id, fence)?.ends_at = now + Self::LEASE,
+            WriteKind::ReleaseToUndo => {
+                self.finish(id, fence, &RequestOutcome::Unknown)?;
+                self.requests.update(id, |row| row.run_at = row.run_at.and(Some(now)));
             }
         }
         Ok(Written::Stored)
@@ -357,20 +371,19 @@ impl MemoryRecords {
         }
 
         let now = Instant::now();
-        let run_at = if record.is_running { record.ends_at.clamp(now, now + Self::LEASE) } else { now };
         self.last_fence += 1;
-        record.fence = self.last_fence;
+        record.cancelled_fence = has_undo.then_some(record.fence);
+        (record.fence, record.ends_at) = (self.last_fence, record.ends_at.min(now + Self::LEASE));
 
         self.requests.update(id, |row| {
             (row.cancelled_by, row.request.has_undo) = (Some(operator.to_owned()), has_undo);
             if has_undo {
-                (row.run_at, row.history, row.stop) = (Some(run_at), RunHistory::default(), Stop::default());
+                (row.run_at, row.history, row.stop) = (Some(now), RunHistory::default(), Stop::default());
             }
         });
 
         let cancellation = RequestOutcome::Responded(StoredResponse::cancellation());
-        self.finish(id, self.last_fence, if has_undo { &RequestOutcome::Unknown } else { &cancellation })
-            .is_ok()
+        has_undo || self.finish(id, self.last_fence, &cancellation).is_ok()
     }
 
     /// Returns the size of the responses, the arguments and the steps. It reads all records.
@@ -419,8 +432,15 @@ impl MemoryRecords {
 
         self.requests.remove(claim.record);
         let fingerprints = fingerprints_of(claim);
-        let record =
-            Record { fingerprints, fence, ends_at, is_running: true, is_durable: false, response: None };
+        let record = Record {
+            fingerprints,
+            fence,
+            cancelled_fence: None,
+            ends_at,
+            is_running: true,
+            is_durable: false,
+            response: None,
+        };
         self.records.insert(claim.record, record);
         fence
     }

@@ -31,6 +31,7 @@ struct Step {
     /// The row at the start.
     row: StepRow,
     was_in_doubt: bool,
+    may_have_had_effect: bool,
     earlier_calls: EarlierCalls,
     calls: Mutex<Calls>,
 }
@@ -43,8 +44,8 @@ struct Calls {
     refusal: Option<&'static str>,
     /// Whether the last call that is not keyed has returned a typed error, without the mark `not_executed`.
     has_typed_error: bool,
-    /// Whether the function has awaited something after its keyed call, such as a fallback.
-    has_continued: bool,
+    /// Whether the function has awaited something besides its keyed call, such as a provider before it, or a fallback.
+    has_other_work: bool,
     is_closed: bool,
 }
 
@@ -83,12 +84,16 @@ pub(super) enum StepEnd {
 }
 
 impl OpenStep {
-    pub(super) fn new(run: &Arc<Run>, Started { mut row, was_in_doubt }: Started) -> Self {
+    pub(super) fn new(
+        run: &Arc<Run>,
+        Started { mut row, was_in_doubt, may_have_had_effect }: Started,
+    ) -> Self {
         let earlier_calls = EarlierCalls::decode(row.earlier_calls.take().as_deref());
         let step = Arc::new(Step {
             run: Arc::clone(run),
             row,
             was_in_doubt,
+            may_have_had_effect,
             earlier_calls,
             calls: Mutex::default(),
         });
@@ -109,11 +114,11 @@ impl OpenStep {
     pub(super) fn enter<T>(&self, context: &Context, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
         let poll = STEP.sync_scope(Some(self.0.clone()), || context.enter(poll));
 
-        if poll.is_pending()
-            && let Calls { keyed: Some(KeyedCall { end, .. }), has_continued, .. } = &mut *self.0.calls.lock()
-        {
-            *has_continued |= !matches!(end, CallEnd::Running);
-            if let CallEnd::RecordedError = end {
+        if poll.is_pending() {
+            let calls = &mut *self.0.calls.lock();
+            calls.has_other_work |= !matches!(calls.keyed, Some(KeyedCall { end: CallEnd::Running, .. }));
+
+            if let Some(KeyedCall { end: end @ CallEnd::RecordedError, .. }) = &mut calls.keyed {
                 *end = CallEnd::HandledError;
             }
         }
@@ -143,7 +148,7 @@ impl OpenStep {
         run.update(|progress| {
             let row = progress.row_mut(index);
             self.0.note_call(&calls, judged.is_ok(), row);
-            row.has_no_effect = is_error && self.0.proves_no_effect(&calls, row);
+            row.has_no_effect = is_error && self.0.proves_no_effect(&calls);
 
             match judged {
                 Ok(value) => progress.end_with_value(index, value).inspect(|()| run.write_soon()),
@@ -237,15 +242,14 @@ impl Step {
         };
     }
 
-    /// Returns whether the error of the function shows that no run of the step has taken effect. Only a keyed call can prove that.
-    fn proves_no_effect(&self, calls: &Calls, row: &StepRow) -> bool {
-        let Some(call) = calls.keyed.as_ref().filter(|_| !calls.has_continued) else { return false };
-
-        match call.end {
-            CallEnd::RecordedError => row.call.is_none_or(|mark| mark.state == CallState::Failed),
-            CallEnd::Rejected | CallEnd::Failed(_) => call.possible_runs == 0 && !self.was_in_doubt,
-            CallEnd::Running | CallEnd::Succeeded | CallEnd::HandledError => false,
-        }
+    /// Returns whether the error of the function shows that no run of the step has taken effect. Only a keyed call can prove that,
+    /// and not with a recorded error, which can be the timeout of a provider.
+    fn proves_no_effect(&self, calls: &Calls) -> bool {
+        let is_unexecuted = |call: &KeyedCall| {
+            matches!(call.end, CallEnd::Rejected | CallEnd::Failed(_)) && call.possible_runs == 0
+        };
+        calls.keyed.as_ref().is_some_and(is_unexecuted)
+            && !(calls.has_other_work || self.was_in_doubt || self.may_have_had_effect)
     }
 
     async fn call(

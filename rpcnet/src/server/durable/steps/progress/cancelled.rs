@@ -1,27 +1,41 @@
 //! The rules for a run of a cancelled request: when its handler stops, and when its undo may start and end.
 
-use super::{NEW, Progress, StoredStep};
-use crate::{
-    base::Status,
-    idempotency::{Obstacle, StepRow},
-    server::durable::steps::{
+use super::{
+    super::{
         failure::{Failure, Severity},
         phase::Phase,
     },
+    NEW, Progress, StoredStep,
+};
+use crate::{
+    base::Status,
+    idempotency::{Obstacle, StepRow},
 };
 
 const SKIP_ADVICE: &str = "the request is cancelled, and its undo waits for each step that may have taken effect; if the data shows \
     that one has not, skip it (`--skip STEP`)";
 
 impl Progress {
-    /// Returns whether the handler of a cancelled request has reached each step in doubt, and so needs no further value.
+    /// Returns whether the handler of a cancelled request has reached each step in doubt and all before it, and so needs no further value.
     pub(crate) fn has_reached_all_doubts(&self) -> bool {
-        matches!(&self.phase, Phase::Settling { in_doubt } if in_doubt.is_disjoint(&self.unreached))
+        let Phase::Settling { in_doubt } = &self.phase else { return false };
+        in_doubt.last().is_none_or(|last| self.first_unreached_before(last + 1).is_none())
     }
 
     /// Returns whether each of these steps has also ended.
     pub(crate) fn has_run_all_doubts(&self) -> bool {
         matches!(&self.phase, Phase::Settling { in_doubt } if in_doubt.is_empty())
+    }
+
+    /// Returns the steps whose outcome this run knows. Unlike its other changes, they start nothing, so a cancelled run may store them.
+    pub(crate) fn take_outcomes(&mut self) -> Vec<StepRow> {
+        let mut rows = self.take_last_changes();
+        rows.retain(|row| !row.is_optional && !row.is_in_doubt());
+        rows
+    }
+
+    pub(crate) fn has_running_step(&self) -> bool {
+        !self.running.is_empty()
     }
 
     /// Returns the progress for the undo, if this run has removed the last doubt.
@@ -50,10 +64,9 @@ impl Progress {
 
     /// Returns the reason why a step is still in doubt after this run. `status` has ended the handler, such as a panic.
     pub(crate) fn failure_of_settling(&mut self, status: Option<&Status>) -> Failure {
-        let has_step_failure =
-            self.failure.as_ref().is_some_and(|failure| failure.severity > Severity::Recorded);
-
-        if !has_step_failure && let Some(row) = self.rows.iter().find(|row| row.is_in_doubt()) {
+        if self.failure.is_none()
+            && let Some(row) = self.rows.iter().find(|row| row.is_in_doubt())
+        {
             let problem = "may have taken effect, and the handler has ended before it";
             let failure = Failure::of_step(Severity::Transient, &row.name, problem);
 
@@ -62,7 +75,8 @@ impl Progress {
             self.fail(Failure { obstacle, ..failure.caused_by(status.map(Status::error_text)) });
         }
 
-        let failure = self.failure.clone().expect("a step is in doubt");
+        // A task of the handler can have just ended the last such step.
+        let failure = self.failure.clone().unwrap_or_else(is_cancelled);
         Failure { advice: Some(SKIP_ADVICE), ..failure }
     }
 
@@ -79,7 +93,7 @@ impl Progress {
     pub(super) fn obstacle_of_cancel(&self) -> Option<Failure> {
         match &self.phase {
             Phase::Forward => None,
-            Phase::Settling { .. } => Some(Failure::new(Severity::Transient, "it is cancelled".to_owned())),
+            Phase::Settling { .. } => Some(is_cancelled()),
             Phase::Undo { unread, .. } => {
                 let problem = "has taken effect, but the undo ends without it; read it with `Context::step_value`, or pass it to \
                                `Context::keep_steps` if it needs no undo";
@@ -87,4 +101,8 @@ impl Progress {
             }
         }
     }
+}
+
+fn is_cancelled() -> Failure {
+    Failure::new(Severity::Transient, "it is cancelled".to_owned())
 }

@@ -104,6 +104,8 @@ pub(super) struct Started {
     pub(super) row: StepRow,
     /// Whether an earlier run may have sent its keyed call.
     pub(super) was_in_doubt: bool,
+    /// Whether an earlier run may have had any effect.
+    pub(super) may_have_had_effect: bool,
 }
 
 impl Progress {
@@ -247,7 +249,7 @@ impl Progress {
 
         let index = self.add(self.phase.new_row(request, self.rows.len(), name));
         self.rows[index].in_doubt_since = self.gap_since;
-        Ok(self.start(now, index))
+        Ok(Started { may_have_had_effect: false, ..self.start(now, index) })
     }
 
     /// Starts a step that has a row, and no value.
@@ -273,11 +275,11 @@ impl Progress {
         self.running.insert(index);
 
         let row = self.row_mut(index);
-        let was_in_doubt = row.in_doubt_since.is_some();
+        let (was_in_doubt, may_have_had_effect) = (row.in_doubt_since.is_some(), row.is_in_doubt());
         row.in_doubt_since.get_or_insert(now);
         (row.is_optional, row.has_no_effect) = (false, false);
 
-        Started { row: row.clone(), was_in_doubt }
+        Started { row: row.clone(), was_in_doubt, may_have_had_effect }
     }
 
     fn add(&mut self, row: StepRow) -> usize {
@@ -445,7 +447,7 @@ impl Progress {
     /// Keeps the tasks of a handler that has returned from starting steps. Returns whether one of them still runs a step.
     pub(crate) fn end(&mut self) -> bool {
         self.has_ended = true;
-        !self.running.is_empty()
+        self.has_running_step()
     }
 
     pub(super) fn has_ended(&self) -> bool {
