@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use rpcnet::{CallOptions, Executed, Idempotency, Identity, Reason, Request, Status, workspace::HttpKey};
 use tokio::time::Instant;
-use uuid::Uuid;
+use uuid::{Uuid, Version};
 
 use super::headers::{self, invalid_metadata, invalid_request};
 
@@ -79,6 +79,19 @@ pub(super) fn add_request_id(
         _ => None,
     };
     Ok(())
+}
+
+/// A status needs no arguments, and anonymous clients share their keys. With `order-17`, each one could read the results of the others.
+pub(super) fn check_unguessable(status: &Request, key_owner: Option<&Identity>) -> Result<(), Status> {
+    let version = status.request_id.and_then(|id| id.get_version());
+    if key_owner.is_some() || matches!(version, Some(Version::Random | Version::SortRand)) {
+        return Ok(());
+    }
+
+    Err(invalid_request(
+        "without credentials, a status needs an `Idempotency-Key` that others cannot guess; start each request with a random UUID \
+         (version 4 or 7)",
+    ))
 }
 
 /// Adds the key itself to a call of a durable method, so that an operator can find the request by it.

@@ -340,6 +340,7 @@ fn complete(
 
     // The timeout of the method is that of its run, and must not end a wait.
     if let Action::Status { wait } = action {
+        keys::check_unguessable(&request, caller.identity.as_ref())?;
         return Ok(request.into_status(wait));
     }
 

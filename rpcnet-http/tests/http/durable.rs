@@ -323,6 +323,23 @@ async fn a_wrong_request_gets_its_cause_and_starts_nothing() {
 }
 
 #[tokio::test]
+async fn an_anonymous_client_gets_no_status_for_a_key_that_others_can_guess() {
+    let worker = Worker::start(HttpServer::builder()).await;
+
+    for (key, status, text) in [
+        ("order-7", 400, "a random UUID"),
+        ("00000000-0000-0000-0000-000000000007", 400, "a random UUID"),
+        ("2ed6657d-e927-568b-95e1-2665a8aea6a2", 400, "a random UUID"),
+        ("919108f7-52d1-4320-9bac-f847db4148a8", 200, "unknown"),
+        ("017f22e2-79b0-7cc3-98c4-dc0c0c07398f", 200, "unknown"),
+    ] {
+        post(&worker.http, "place/status", &[&format!("Idempotency-Key: {key}")], "")
+            .await
+            .assert(status, text);
+    }
+}
+
+#[tokio::test]
 async fn a_method_can_have_the_name_of_a_verb() {
     let worker = Worker::start(HttpServer::builder()).await;
     post(&worker.http, "status", &[], "").await.assert(200, "fine");
