@@ -38,7 +38,7 @@ pub struct PlacedOrder {
     /// Its status before the call. The other customer can have sent the same request id.
     pub(super) first_status: Option<Status>,
     /// The later queries that have a response. Each one follows the response of the one before it.
-    pub(super) queries: Vec<Query>,
+    pub queries: Vec<Query>,
     /// The result of the query after the end of all orders.
     pub(super) last_query: Option<Result<Query, CallError>>,
 }
@@ -56,12 +56,15 @@ pub enum Reply {
     Error(CallError<ShopError>),
 }
 
+/// A call of `status` that has a response.
 #[derive(Debug, Clone)]
-pub(super) struct Query {
+pub struct Query {
     /// From the call to its response.
-    pub(super) time: Range<Instant>,
-    pub(super) wait: Duration,
-    pub(super) status: Status,
+    pub time: Range<Instant>,
+    /// The time for which the worker may wait for the end of the order.
+    pub wait: Duration,
+    /// The response.
+    pub status: RequestStatus<Row, ShopError>,
 }
 
 /// Sends an order in a single attempt, and leaves after `patience`. `clients` has one client per customer.

@@ -15,7 +15,7 @@ pub mod verdict;
 
 pub use self::{
     checkout::Release,
-    customer::{PlacedOrder, Reply, ask_last, place_once, place_or_start},
+    customer::{PlacedOrder, Query, Reply, ask_last, place_once, place_or_start},
     history::{Effect, Entry, Event, History, Row},
     operator::Operator,
     order::{CUSTOMERS, Case, Order, Version},

@@ -9,7 +9,9 @@ use fastrand::Rng;
 use rpcnet::{
     CallError, Code, Executed,
     prelude::Uuid,
-    requests::{Obstacle, RequestFilter, RequestInfo, RequestState, RequestsClient, StepState, UndoState},
+    requests::{
+        Obstacle, RequestFilter, RequestInfo, RequestState, RequestsClient, StepInfo, StepState, UndoState,
+    },
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
@@ -173,11 +175,12 @@ impl Operator {
         let (key, step) = (request.key, request.step.as_deref().unwrap_or_default());
         let overrides = self.overrides && names_misfit(request, order, version);
         let has_harmless_step = matches!(order.case, Case::InsertedStep | Case::RemovedStep);
+        let is_cancelled = request.undo == Some(UndoState::Pending);
 
         match request.obstacle {
             Some(Obstacle::Refused) => {
                 self.refused.insert(order.number);
-                return self.resolve_refusal(order, key, step, &history().await).await;
+                return self.resolve_refusal(order, request, &history().await).await;
             }
             Some(Obstacle::DroppedField) if overrides && order.case == Case::AddedField => {
                 self.requests.accept_dropped_field(key).await?;
@@ -191,6 +194,14 @@ impl Operator {
                     return Ok(false);
                 }
                 self.requests.skip_step(key, HARMLESS_STEP).await?;
+            }
+            None if is_cancelled && error_of(request).contains("`--skip STEP`") => {
+                // The workers must resolve each doubt by themselves, except that of a recorded error.
+                let Some(step) = self.stopped_step(request).await? else { return Ok(false) };
+                if step.state != StepState::Failed || has_effect(&history().await, order, &step) {
+                    return Ok(false);
+                }
+                self.requests.skip_step(key, &step.name).await?;
             }
             _ if error_of(request).contains(&ShopError::BankOffline.to_string()) => {
                 self.requests.allow_step_with_new_id(key, step).await?;
@@ -206,24 +217,29 @@ impl Operator {
     async fn resolve_refusal(
         &mut self,
         order: Order,
-        key: Uuid,
-        name: &str,
+        request: &RequestInfo,
         history: &History,
     ) -> Result<bool, CallError> {
-        let steps = self.requests.show(key).await?.map(|request| request.steps).unwrap_or_default();
+        let Some(step) = self.stopped_step(request).await? else { return Ok(false) };
+        let (key, name) = (request.key, &step.name);
 
-        // A step of the undo can have the name of an earlier one.
-        let Some(step) = steps.iter().rfind(|step| step.name == name) else { return Ok(false) };
-
-        if history.rows(order.number).iter().any(|row| row.step == step.id) {
+        if has_effect(history, order, &step) {
             // The step can never get its value, so an undo could not start either.
             self.cancel(order.number, key, true).await?;
-        } else if step.needs_new_id {
-            self.requests.allow_step_with_new_id(key, name).await?;
-        } else {
+        } else if !step.needs_new_id {
             self.requests.allow_step(key, name).await?;
+        } else if request.undo.is_some() && !step.is_undo {
+            self.requests.skip_step(key, name).await?;
+        } else {
+            self.requests.allow_step_with_new_id(key, name).await?;
         }
         Ok(true)
+    }
+
+    /// Returns the step at which the last run has stopped. A step of the undo can have the name of an earlier one.
+    async fn stopped_step(&self, request: &RequestInfo) -> Result<Option<StepInfo>, CallError> {
+        let steps = self.requests.show(request.key).await?.map(|request| request.steps).unwrap_or_default();
+        Ok(steps.into_iter().rfind(|step| request.step.as_ref() == Some(&step.name)))
     }
 
     async fn cancel(&mut self, number: u32, key: Uuid, skips_undo: bool) -> Result<(), CallError> {
@@ -266,6 +282,10 @@ fn number_of(request: &RequestInfo) -> u32 {
     let customer: u32 = customer.and_then(|number| number.parse().ok()).expect("a customer has sent it");
 
     (id - 1) * CUSTOMERS + customer
+}
+
+fn has_effect(history: &History, order: Order, step: &StepInfo) -> bool {
+    history.rows(order.number).iter().any(|row| row.step == step.id)
 }
 
 fn error_of(request: &RequestInfo) -> &str {

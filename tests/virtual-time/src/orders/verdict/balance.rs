@@ -13,7 +13,8 @@ const PAYMENTS: [Effect; 3] = [Effect::Charge, Effect::Hold, Effect::Capture];
 
 /// The sum of the right effects of an order.
 #[derive(Debug, PartialEq)]
-pub(super) enum Balance {
+pub enum Balance {
+    /// It has each effect of a delivery.
     Delivered,
     /// The customer has neither paid nor kept a parcel.
     Even,
@@ -22,7 +23,7 @@ pub(super) enum Balance {
 }
 
 /// Sums up the rows of an order, or returns the rule that they break. `has_undo` is true if its undo has started.
-pub(super) fn balance(order: Order, rows: &[Row], has_undo: bool) -> Result<Balance, &'static str> {
+pub fn balance(order: Order, rows: &[Row], has_undo: bool) -> Result<Balance, &'static str> {
     if rows
         .iter()
         .any(|row| row.cents != rows[0].cents || !(row.cents + order.rebate()).is_multiple_of(PRICE_UNIT))
@@ -93,36 +94,5 @@ fn reverses(reversal: Effect, effect: Effect) -> bool {
         Effect::Refund => PAYMENTS.contains(&effect),
         Effect::Recall => effect == Effect::Parcel,
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn an_undo_reverses_each_charge_and_parcel_once_and_after_it() {
-        use Effect::{Charge, CreditNote, Parcel, Recall, Receipt, Refund};
-        let order = Order::new(1, Case::Plain, Duration::ZERO);
-        let sum = |effects: &[Effect]| {
-            let row = |(&effect, second)| Row::new(order, effect, 1000, None, Duration::from_secs(second));
-            balance(order, &Vec::from_iter(effects.iter().zip(0..).map(row)), true)
-        };
-
-        assert_eq!(sum(&[Charge, Parcel, Recall, Refund, CreditNote]), Ok(Balance::Even));
-        assert_eq!(sum(&[Charge]), Ok(Balance::Partial));
-        assert_eq!(sum(&[Charge, Parcel, Refund]), Ok(Balance::Partial));
-
-        let wrong_orders: [&[_]; 4] = [
-            &[Refund],
-            &[Refund, Charge],
-            &[Charge, Refund, Refund],
-            &[Charge, Parcel, Receipt, Recall, Refund],
-        ];
-        for effects in wrong_orders {
-            assert!(sum(effects).is_err(), "{effects:?}");
-        }
     }
 }

@@ -7,7 +7,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rpcnet::{CallError, Executed, Reason, RequestStatus};
 
-use self::balance::{Balance, UNDO_EFFECTS, balance};
+use self::balance::UNDO_EFFECTS;
+pub use self::balance::{Balance, balance};
 use super::{
     cancel::Cancel,
     customer::{PlacedOrder, Query, Reply},

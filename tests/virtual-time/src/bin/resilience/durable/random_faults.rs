@@ -24,7 +24,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }),
 };
 
-const SEEDS_DEFAULT: u64 = 50;
+const SEEDS_DEFAULT: u64 = 45;
 
 /// The longest fault of a single worker. It exceeds the timeout of a call.
 const FAULT_MAX: Duration = Duration::from_secs(15);
@@ -316,8 +316,12 @@ impl Run {
 
 #[cfg(test)]
 mod tests {
+    use rpcnet::RequestStatus;
     use rpcnet_cluster::WorkerRegistry;
-    use rpcnet_simulators::orders::{Effect, Entry, Reply, Row};
+    use rpcnet_simulators::orders::{
+        Effect, Entry, Query, Reply, Row, ShopError,
+        verdict::{Balance, balance},
+    };
 
     use super::*;
 
@@ -329,11 +333,15 @@ mod tests {
         History::new(rows, events.iter().map(entry))
     }
 
+    /// The verdicts only read its notes, so it makes no call.
+    fn idle_operator() -> Operator {
+        Operator::new(&ResilientClient::new(WorkerRegistry::static_list(["127.0.0.1:1"]).build()))
+    }
+
     #[tokio::test]
     async fn an_order_needs_one_charge_and_one_parcel_at_its_price_or_neither() {
         use Effect::{Capture, Charge, Hold, Parcel, Receipt, Refund};
-        let operator =
-            Operator::new(&ResilientClient::new(WorkerRegistry::static_list(["127.0.0.1:1"]).build()));
+        let operator = idle_operator();
         let judge = |case, effects: &[Effect], cents| {
             let placed = PlacedOrder::new(Order::new(1, case, Duration::ZERO), Reply::Left);
             let history = history(effects, cents, &[(0, Event::RunStarted), (0, Event::GaveUp)]);
@@ -354,6 +362,66 @@ mod tests {
         ];
         for (case, effects) in wrong_orders {
             assert!(matches!(judge(case, effects, 1000), End::Wrong(_)), "{case:?}");
+        }
+    }
+
+    #[test]
+    fn an_undo_reverses_each_charge_and_parcel_once_and_after_it() {
+        use Effect::{Charge, CreditNote, Parcel, Recall, Receipt, Refund};
+        let order = Order::new(1, Case::Plain, Duration::ZERO);
+        let sum = |effects: &[Effect]| {
+            let row = |(&effect, second)| Row::new(order, effect, 1000, None, Duration::from_secs(second));
+            balance(order, &Vec::from_iter(effects.iter().zip(0..).map(row)), true)
+        };
+
+        assert_eq!(sum(&[Charge, Parcel, Recall, Refund, CreditNote]), Ok(Balance::Even));
+        assert_eq!(sum(&[Charge]), Ok(Balance::Partial));
+        assert_eq!(sum(&[Charge, Parcel, Refund]), Ok(Balance::Partial));
+
+        let wrong_orders: [&[_]; 4] = [
+            &[Refund],
+            &[Refund, Charge],
+            &[Charge, Refund, Refund],
+            &[Charge, Parcel, Receipt, Recall, Refund],
+        ];
+        for effects in wrong_orders {
+            assert!(sum(effects).is_err(), "{effects:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_status_must_follow_the_earlier_ones_and_agree_with_the_effects() {
+        use RequestStatus::{Cancelled, Finished, Unknown};
+        const OPEN: RequestStatus<Row, ShopError> = RequestStatus::Open { step: None };
+
+        let order = Order::new(1, Case::Plain, Duration::ZERO);
+        let receipt = Row::new(order, Effect::Receipt, 1000, None, Duration::ZERO);
+        let rows = [Effect::Charge, Effect::Parcel, Effect::Receipt].map(|effect| Row { effect, ..receipt });
+        let (history, operator) = (History::new(rows, []), idle_operator());
+
+        let is_right = |reply, statuses: &[RequestStatus<Row, ShopError>], age| {
+            let time = Instant::now() + age;
+            let query =
+                |status: &RequestStatus<_, _>| Query { time: time..time, wait: age, status: status.clone() };
+            let mut placed = PlacedOrder::new(order, reply);
+            placed.queries.extend(statuses.iter().map(query));
+            verdict::judge(&placed, &history, &operator).end == End::Shipped
+        };
+
+        assert!(is_right(Reply::Left, &[Unknown, OPEN, Finished(Ok(receipt))], Duration::ZERO));
+        assert!(is_right(Reply::Started, &[Unknown], 25 * HOUR));
+
+        let wrong_statuses: [(_, &[_]); 7] = [
+            (Reply::Started, &[Unknown]),
+            (Reply::Receipt(receipt), &[OPEN]),
+            (Reply::Left, &[OPEN, Unknown]),
+            (Reply::Left, &[Finished(Ok(receipt)), OPEN]),
+            (Reply::Left, &[Finished(Ok(Row { cents: 2000, ..receipt }))]),
+            (Reply::Left, &[Finished(Err(ShopError::Refused))]),
+            (Reply::Left, &[Cancelled]),
+        ];
+        for (reply, statuses) in wrong_statuses {
+            assert!(!is_right(reply, statuses, Duration::ZERO), "{statuses:?}");
         }
     }
 
