@@ -111,13 +111,15 @@ impl Checkout for Till {
     }
 
     async fn undo_place(&self, ctx: Context, _request_id: Uuid, _cents: u64) -> rpcnet::Result<()> {
+        let charge = ctx.step_value::<u64>("charge")?;
+        let parcel = ctx.step_value::<String>("ship")?;
         ctx.keep_steps(["mail"]);
 
-        if let Some(parcel) = ctx.step_value::<String>("ship")? {
+        if let Some(parcel) = parcel {
             let recalled = ctx.run_call("recall", |id| self.shipping.recall(id, parcel)).await?;
             recalled.map_err(|refusal| ctx.final_error(refusal))?;
         }
-        if let Some(charge) = ctx.step_value::<u64>("charge")? {
+        if let Some(charge) = charge {
             ctx.run_step("refund", |id| self.payment.refund(id, charge)).await?;
         }
         Ok(())

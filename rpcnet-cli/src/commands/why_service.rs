@@ -152,13 +152,18 @@ impl Inquiry<'_> {
             let is_delayed = tree.causes.extract_if(.., |cause| is_about(cause, "open_requests")).count() > 0;
             let failing_calls = tree.causes.iter().position(|cause| is_about(cause, "unfinished_calls"));
 
+            // A replayed error has no text in the counts of its method. The requests have it, and the step that it stops.
+            let has_failing_callee = rows_below(tree, method).any(|row| {
+                tree.causes.iter().any(|cause| cause.method == row && cause.problem.kind == "failing_calls")
+            });
+
             let has_worker = self.has_ready_worker(method);
             for Cause { problem, .. } in causes.iter_mut().filter(|cause| cause.problem.kind != "store") {
                 if !has_worker {
                     (problem.severity, problem.kind) = (Severity::Error, NO_WORKER);
                     problem.text = format!("has no ready worker for {method}, and {}", problem.text);
                     "start a worker that serves this method, or make one ready".clone_into(&mut problem.fix);
-                } else if failing_calls.is_some() {
+                } else if failing_calls.is_some() || has_failing_callee && is_fault(problem) {
                     problem.severity = Severity::Error;
                 } else if is_delayed && problem.kind == LONG_RUNS {
                     problem.kind = "open_requests";
@@ -260,6 +265,14 @@ impl Inquiry<'_> {
         self.members()
             .filter(move |member| member.services().iter().flatten().any(|service| is_in(name, service)))
     }
+}
+
+/// Returns the methods that the handler of a method calls, also through others.
+fn rows_below<'a>(tree: &'a CallTree, method: &str) -> impl Iterator<Item = &'a str> {
+    let mut rows = tree.methods.iter().skip_while(move |row| row.method != method);
+    let depth = rows.next().map(|row| row.depth);
+
+    rows.take_while(move |row| Some(row.depth) > depth).map(|row| row.method.as_str())
 }
 
 /// Returns whether clients call a member, at least if its service has no better one.

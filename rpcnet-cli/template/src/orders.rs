@@ -32,7 +32,7 @@ impl Orders for OrdersService {
         Ok(receipt)
     }
 
-    // Runs after a cancel, once each begun step has ended. It must read or keep each of them.
+    // Runs after a cancel, once each begun step has ended. It must first read or keep each of them.
     async fn undo_place(&self, ctx: Context, _id: Uuid, _item: String) -> Result<(), OrderError> {
         ctx.keep_steps(["price"]);
 

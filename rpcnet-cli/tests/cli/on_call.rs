@@ -435,6 +435,17 @@ fn a_cancel_names_the_step_for_which_the_undo_waits_and_the_command_that_starts_
 }
 
 #[test]
+fn an_undo_that_waits_for_a_recorded_error_is_not_said_to_end_by_itself() {
+    let shop = Shop::with_order("keyed provider");
+    shop.show(&[OUTAGE]);
+
+    let waits = r#"the undo waits for "charge""#;
+    shop.run(&["requests", "cancel", ID]).expect(0, &[waits, "has recorded an error", "--skip='charge'"]);
+    shop.show(&["its undo waits for each step"]);
+    assert_lacks(&shop.why(&[], 1, &[waits, "--skip"]), &["until it succeeds"]);
+}
+
+#[test]
 fn a_failing_undo_is_named_and_can_be_ended() {
     let shop = Shop::with_order("failing undo");
     shop.show(&["the address is invalid"]);

@@ -131,7 +131,7 @@ async fn serve(tier: &str) -> rpcnet::Result<()> {
     });
 
     // ANCHOR: allow
-    let callers = ["spiffe://prod/workers/checkout/*"];
+    let callers = ["spiffe://prod/workers/checkout"];
     let app = App::from_env()?.with_server(move |server| server.allow_steps(callers)).bind().await?;
     // ANCHOR_END: allow
 

@@ -354,6 +354,46 @@ async fn an_order_is_undone_if_the_attribute_was_added_or_rolled_back_after_its_
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_order_from_the_time_of_a_rollback_waits_for_the_undo_until_its_removal_is_a_day_old() {
+    for (pause, undo) in [(MINUTE, Some(UndoState::Pending)), (25 * HOUR, None)] {
+        let mut shop = Shop::secured().await;
+        shop.deploy_with_undo(plain_order, refund).await;
+        CheckoutClient::new(shop.client.clone()).place(Uuid::from_u128(1), 5).await.unwrap();
+
+        shop.kill();
+        tokio::time::advance(pause).await;
+        shop.set_warehouse_down(true);
+        shop.deploy(plain_order).await;
+        shop.assert_continued(5).await;
+
+        let requests = shop.requests_as(OPERATOR).await;
+        assert_eq!(requests.cancel(ID).await.unwrap().undo, undo);
+
+        shop.deploy_with_undo(plain_order, refund).await;
+        sleep(2 * MINUTE).await;
+        assert_eq!((shop.refunds(), shop.store.open_requests()), (usize::from(undo.is_some()), 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undo_starts_no_step_before_it_has_read_all_those_of_the_handler() {
+    let mut shop = Shop::secured().await;
+    let refunds_itself = |ctx: Context, tiers: Tiers, cents| async move {
+        ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+        ctx.run_step("own refund", |id| tiers.refund(id)).await?;
+        provider_is_down().await
+    };
+    shop.deploy_with_undo(refunds_itself, refund).await;
+    shop.assert_continued(5).await;
+
+    let requests = shop.requests_as(OPERATOR).await;
+    requests.cancel(ID).await.unwrap();
+    shop.assert_undo_waits(&requests, &[r#"step "own refund" has taken effect"#, "has reversed another"])
+        .await;
+    assert_eq!(shop.refunds(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_undo_runs_again_after_an_error_and_waits_for_an_operator_after_a_final_one() {
     let (mut shop, requests) = Shop::with_undo(|_, _| async { provider_is_down().await.map(drop) }).await;
     requests.cancel(ID).await.unwrap();
@@ -431,6 +471,76 @@ async fn a_step_that_has_awaited_a_provider_is_in_doubt_although_its_keyed_call_
         shop.set_warehouse_down(false);
         shop.assert_undone(&requests, 1).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_whose_provider_has_run_beside_its_unexecuted_keyed_call_is_in_doubt() {
+    for kind in ["join", "try_join", "task"] {
+        let mut shop = Shop::secured().await;
+        shop.set_warehouse_down(true);
+
+        let handler = move |ctx: Context, tiers: Tiers, _| async move {
+            let charge = async |id| {
+                let provider = async {
+                    match kind {
+                        "task" => tokio::spawn(async {}).await.unwrap(),
+                        _ => tokio::task::yield_now().await,
+                    }
+                    Ok(5)
+                };
+                match kind {
+                    "try_join" => tokio::try_join!(provider, tiers.ship(id)).map(|(charge, ())| charge),
+                    _ => {
+                        let (charge, shipped) = tokio::join!(provider, tiers.ship(id));
+                        shipped.and(charge)
+                    }
+                }
+            };
+            Ok(ctx.run_step("charge", charge).await?)
+        };
+        shop.deploy_with_undo(handler, refund).await;
+        shop.assert_continued(5).await;
+
+        let requests = shop.requests_as(OPERATOR).await;
+        requests.cancel(ID).await.unwrap();
+        shop.assert_undo_waits(&requests, &["the warehouse is down"]).await;
+
+        shop.set_warehouse_down(false);
+        shop.assert_undone(&requests, 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_store_the_undo_also_waits_for_the_running_step() {
+    struct SlowTill(Arc<Mutex<Vec<&'static str>>>);
+
+    impl Undoable for SlowTill {
+        async fn place(&self, ctx: Context, _: Uuid, cents: u64) -> Outcome {
+            let charge = async |_| {
+                self.0.lock().push("charging");
+                sleep(20 * SECOND).await;
+                self.0.lock().push("charged");
+            };
+            ctx.run_infallible_step("charge", charge).await?;
+            Ok(cents)
+        }
+
+        async fn undo_place(&self, ctx: Context, _: Uuid, _: u64) -> Undone {
+            self.0.lock().extend(ctx.step_value::<()>("charge")?.map(|()| "refunded"));
+            Ok(())
+        }
+    }
+
+    let (cluster, effects) = (TestCluster::new(1), Arc::default());
+    let till = SlowTill(Arc::clone(&effects));
+    let app = start_as(OPERATOR, cluster.app("shop"), |_| UndoableServer::new(till)).await;
+
+    UndoableClient::new(app.client()).start().place(ID, 5).await.unwrap();
+    sleep(SECOND).await;
+    rpcnet::requests::RequestsClient::new(app.client(), "Checkout").cancel(ID).await.unwrap();
+
+    sleep(MINUTE).await;
+    assert_eq!(*effects.lock(), ["charging", "charged", "refunded"]);
 }
 
 #[tokio::test(start_paused = true)]

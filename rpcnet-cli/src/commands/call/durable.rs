@@ -64,7 +64,7 @@ impl Call<'_> {
             }
             StatusReply::Finished(response) => output::error(self.describe_error(&response)),
             StatusReply::Open(Some(step)) => {
-                output::line([plain(format_args!("{state} at the step {step}"))])
+                output::line([plain(format_args!("{state} at the step {step}"))]);
             }
             _ => output::line([plain(state)]),
         }

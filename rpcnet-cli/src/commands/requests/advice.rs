@@ -64,8 +64,10 @@ fn for_undo(request: &RequestInfo) -> Advice {
     let has_begun = request.steps.iter().any(|step| step.is_undo);
     let in_doubt = Vec::from_iter(request.steps.iter().filter(|step| match step.state {
         StepState::Started | StepState::Unanswered => true,
-        // A cancel clears the failed step. So the workers have run this one again, because of the other work of its function.
-        StepState::Failed => Some(&step.name) == request.step.as_ref(),
+        // An error that is stored as a value is no doubt. A reader without the arguments gets no values either.
+        StepState::Failed => {
+            step.value.is_none() && (request.arguments.is_some() || Some(&step.name) == request.step.as_ref())
+        }
         _ => false,
     }));
 
@@ -80,6 +82,9 @@ fn for_undo(request: &RequestInfo) -> Advice {
                 Situation::Held => "No worker runs it until you retry it",
                 Situation::Refused => "Its service refuses to run it again",
                 Situation::Obstructed => "Deploy code that fits, and the workers finish it",
+                _ if first.state == StepState::Failed => {
+                    "Its service has recorded an error, so each run gets that again; check the data, and skip the step (`--skip`)"
+                }
                 _ => "The workers run it until it succeeds",
             };
             let summary =

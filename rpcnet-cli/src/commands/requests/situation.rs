@@ -31,8 +31,7 @@ impl Situation {
             RequestState::Held => Self::Held,
             RequestState::Refused => Self::Refused,
             _ if request.obstacle.is_some() => Self::Obstructed,
-            // The run that a cancel has stopped counts as a crash.
-            _ if request.crashes > u32::from(is_undoing(request)) => Self::Crashed,
+            _ if request.crashes > 0 => Self::Crashed,
             RequestState::Running if !has_failed || has_passed_error => Self::Running,
             _ if has_failed => Self::Failed,
             _ => Self::Queued,

@@ -221,7 +221,7 @@ impl Stores<'_> {
         read: impl AsyncFn(&Client) -> Result<T, CallError>,
     ) -> Result<Option<(Client, T)>, CallError> {
         /// The replicas of a store that has failed would each wait for it.
-        const FAILURES_MAX: usize = 3;
+        const FAILURES_MAX: usize = 2;
 
         let mut failures = Vec::new();
         for (name, client) in self.sources.get(&source).into_iter().flatten() {
@@ -243,6 +243,9 @@ impl Stores<'_> {
         if let Some((name, error)) = failures.into_iter().next() {
             if error.reason() == Some(Reason::StoreUnavailable) {
                 self.with_failing_store.get_or_insert_with(|| name.clone());
+
+                // The parts of one store have the same workers.
+                self.sources.retain(|_, workers| workers.iter().all(|(worker, _)| *worker != name));
             }
             self.unreadable.insert(name, error.to_string());
 

@@ -56,7 +56,7 @@ impl Orders for OrdersService {
         self.store.complete(&ctx, transaction, receipt.ok_or(OrderError::Declined)).await
     }
 
-    // Runs after a cancel, once each begun step has ended. It must read or keep each of them.
+    // Runs after a cancel, once each begun step has ended. It must first read or keep each of them.
     async fn undo_place(&self, ctx: Context, id: Uuid, _item: String) -> Result<(), OrderError> {
         ctx.keep_steps(["price", "token"]);
         if ctx.step_value("claim")? != Some(true) {

@@ -20,6 +20,7 @@ CREATE INDEX requests_listed ON rpcnet.requests (cluster, opened_at, id) WHERE k
 CREATE INDEX requests_ended ON rpcnet.requests (kept_until) WHERE kept_until IS NOT NULL;
 CREATE INDEX requests_by_id ON rpcnet.requests (request_id);
 CREATE INDEX requests_by_http_key ON rpcnet.requests (http_key) WHERE http_key IS NOT NULL;
+CREATE INDEX requests_with_undo ON rpcnet.requests (cluster, method_id) WHERE has_undo;
 
 CREATE OR REPLACE VIEW rpcnet.open_requests AS SELECT q.* FROM rpcnet.requests q
     WHERE kept_until IS NULL AND NOT EXISTS (SELECT FROM rpcnet.records r WHERE r.id = q.id AND r.state = 'responded');
@@ -231,8 +232,11 @@ END $$;
 CREATE FUNCTION rpcnet.delay_undo(p_id uuid, p_fence bigint, p_steps rpcnet.step_change[], p_lease interval) RETURNS text
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
-    v_result text := rpcnet.write_and_lock(p_id, p_fence + 1, p_steps, true);
+    v_result text := 'fenced';
 BEGIN
+    IF EXISTS (SELECT FROM rpcnet.records WHERE id = p_id AND fence = p_fence + 1 AND state = 'running') THEN
+        v_result := rpcnet.write_and_lock(p_id, p_fence + 1, p_steps, true);
+    END IF;
     IF v_result = 'stored' THEN
         UPDATE rpcnet.records SET state = CASE WHEN p_lease IS NULL THEN 'unknown' ELSE state END,
             ends_at = clock_timestamp() + coalesce(p_lease, '0') WHERE id = p_id;
@@ -372,8 +376,8 @@ END $$;
 -- The first version gives the record a pin that rpcnet.sweep_pins removes together with the request, but without its steps.
 ALTER FUNCTION rpcnet.cancel_request RENAME TO record_cancellation;
 
--- Cancels an open request, and returns false if that changes nothing. With an undo, the request stays open for that. p_undo overrides
--- requests.has_undo.
+-- Cancels an open request, and returns false if that changes nothing. With an undo, the request stays open for that. Without p_undo, it has
+-- one if any stored request of its method has: a worker without the undo can have stored it, during a rollout or a rollback.
 CREATE FUNCTION rpcnet.cancel_request(p_id uuid, p_operator text, p_undo boolean DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '4s' AS $$
 DECLARE
@@ -388,7 +392,9 @@ BEGIN
     END IF;
 
     -- Without its record, the request may have finished, and must not be undone.
-    IF r.id IS NULL OR NOT coalesce(p_undo, q.has_undo) THEN
+    IF r.id IS NULL OR NOT coalesce(
+        p_undo, q.has_undo OR EXISTS (SELECT FROM rpcnet.requests WHERE cluster = q.cluster AND method_id = q.method_id AND has_undo)
+    ) THEN
         UPDATE rpcnet.requests SET cancelled_by = NULL, has_undo = false WHERE id = p_id;
         PERFORM rpcnet.record_cancellation(p_id, p_operator);
         UPDATE rpcnet.records SET check_at = rpcnet.pin() WHERE id = p_id;

@@ -148,6 +148,55 @@ async fn a_cancel_keeps_a_running_handler_from_its_commit_and_the_undo_waits_for
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn only_the_run_that_a_cancel_has_stopped_can_delay_the_undo() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    worker.open_booking(&postgres).await;
+    let (store, record) = (worker.durable_store(), worker.first_record().await);
+    let write = async |fence, kind| store.write(&StepWrite { record, fence, steps: Vec::new(), kind }).await;
+    let is_fenced = async |fence| matches!(write(fence, WriteKind::DelayUndo).await, Err(StoreError::Fenced));
+
+    let crashed = store.take(record).await.unwrap().unwrap().fence;
+    update(
+        &postgres,
+        "UPDATE rpcnet.records SET ends_at = now() - interval '1 h', fence = fence + 1000000000000000",
+    );
+    let (crashed, stopped) =
+        (crashed + 1_000_000_000_000_000, store.take(record).await.unwrap().unwrap().fence);
+    assert!(is_fenced(crashed).await && is_fenced(stopped).await);
+
+    worker.requests.cancel(ID).await.unwrap();
+    assert!(is_fenced(crashed).await && !is_fenced(stopped).await);
+    assert!(store.take(record).await.unwrap().is_none());
+
+    write(stopped, WriteKind::ReleaseToUndo).await.unwrap();
+    assert!(is_fenced(stopped).await);
+    let undo = store.take(record).await.unwrap().unwrap();
+    assert!(undo.is_cancelled && !undo.has_crashed);
+
+    worker.requests.cancel_without_undo(ID).await.unwrap();
+    assert!(is_fenced(stopped).await && is_fenced(undo.fence).await);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_request_has_an_undo_if_another_stored_one_of_its_method_has() {
+    for (other_method, is_pending) in [("method_id", "1"), ("method_id + 1", "0")] {
+        let postgres = start_postgres();
+        let mut worker = Worker::without_runner(&postgres.url()).await;
+        worker.open_booking(&postgres).await;
+        worker.client.start().book(Uuid::from_u128(99)).await.unwrap();
+
+        update(&postgres, &format!("UPDATE rpcnet.requests SET has_undo = false WHERE request_id = '{ID}'"));
+        update(&postgres, &format!("UPDATE rpcnet.requests SET method_id = {other_method} WHERE has_undo"));
+        postgres.sql("SELECT rpcnet.cancel_request(id, 'ann') FROM rpcnet.requests WHERE NOT has_undo");
+
+        assert_eq!(postgres.sql("SELECT count(cancelled_by) FROM rpcnet.open_requests"), is_pending);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_functions_of_0_2_5_leave_their_own_request_alone_once_its_undo_is_pending() {
     let postgres = start_postgres();
     Worker::without_runner(&postgres.url()).await.open_booking(&postgres).await;

@@ -45,9 +45,7 @@ impl HeldClaim {
 
     /// Renews the claim until it is dropped, and calls `on_loss` if another execution takes over. The renewal has its own task, so that
     /// a handler that blocks its thread keeps its claim.
-    pub(crate) fn start_renewal(&mut self, on_loss: impl FnOnce() + Send + 'static) {
-        let Some(interval) = self.store.renew_interval() else { return };
-
+    pub(crate) fn start_renewal(&mut self, interval: Duration, on_loss: impl FnOnce() + Send + 'static) {
         let claim = Self::new(&self.records, self.record, self.fence, self.id);
         let renewal = async move {
             claim.renew_until_lost(interval).await;

@@ -69,8 +69,9 @@ impl ExecutionLease {
     /// Renews the claim in the store until the outcome is recorded.
     pub(crate) fn start_renewal(&mut self) {
         let (Some(claim), id) = (&mut self.claim, self.entry.request_id) else { return };
+        let Some(interval) = claim.store.renew_interval() else { return };
 
-        claim.start_renewal(move || {
+        claim.start_renewal(interval, move || {
             tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
         });
     }

@@ -27,6 +27,9 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// The time between two renewals in a store whose claims do not expire. They only show a cancel.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The time between two writes that delay an undo. Leases are several times as long.
 const UNDO_DELAY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -57,7 +60,9 @@ impl HeldRequest {
 
         let lost = Arc::new(Notify::new());
         let on_loss = Arc::clone(&lost);
-        claim.start_renewal(move || on_loss.notify_one());
+        claim.start_renewal(claim.store.renew_interval().unwrap_or(CANCEL_CHECK_INTERVAL), move || {
+            on_loss.notify_one();
+        });
 
         Self {
             claim,

@@ -65,9 +65,10 @@ async fn watch(
     wait: Duration,
 ) -> Result<Option<FoundRequest>, Status> {
     let record = engine.records().secret().record_id(key);
-    let give_up_at = give_up_time(context, wait).min(Instant::from(saturating_add(now(), wait)));
+    let started_at = now();
+    let give_up_at = give_up_time(context, wait).min(Instant::from(saturating_add(started_at, wait)));
 
-    let can_pause = Instant::now() + PAUSE_MAX <= give_up_at;
+    let can_pause = Instant::from(started_at) + PAUSE_MAX <= give_up_at;
     let mut found = engine.watcher.look(record, if can_pause { Pace::AfterPause } else { Pace::Now }).await?;
 
     while matches!(found, Some(FoundRequest { state: FoundState::Open { .. }, .. }))

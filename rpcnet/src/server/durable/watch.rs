@@ -141,7 +141,7 @@ impl Watcher {
             let look = found.as_mut().map(|found| found.remove(&record)).map_err(|error| error.clone());
             match look {
                 Ok(Some(FoundRequest { state: FoundState::Open { .. }, .. })) => {
-                    self.state.lock().pause(now, record)
+                    self.state.lock().pause(now, record);
                 }
                 _ => self.state.lock().end(now, record),
             }

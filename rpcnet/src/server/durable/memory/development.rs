@@ -83,6 +83,10 @@ impl RecordStore for DevelopmentStore {
         self.run(|records| Ok(records.read(claim)))
     }
 
+    fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
+        self.run(move |records| records.renew(record, fence))
+    }
+
     fn durable_requests(&self) -> Option<&dyn DurableStore> {
         Some(self)
     }

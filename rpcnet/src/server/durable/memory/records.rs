@@ -362,10 +362,11 @@ impl MemoryRecords {
     }
 
     pub(super) fn cancel(&mut self, id: RecordId, operator: &str, undo: Option<bool>) -> bool {
-        let (Some(row), Some(record)) = (self.requests.get(id), self.records.get_mut(&id)) else {
-            return false;
-        };
-        let has_undo = undo.unwrap_or(row.request.has_undo);
+        let Some(row) = self.requests.get(id) else { return false };
+        let has_undo =
+            undo.unwrap_or_else(|| row.request.has_undo || self.has_request_with_undo(&row.request));
+
+        let Some(record) = self.records.get_mut(&id) else { return false };
         if row.has_ended || has_undo && row.cancelled_by.is_some() {
             return false;
         }
@@ -384,6 +385,15 @@ impl MemoryRecords {
 
         let cancellation = RequestOutcome::Responded(StoredResponse::cancellation());
         has_undo || self.finish(id, self.last_fence, &cancellation).is_ok()
+    }
+
+    /// Returns whether another request of the same method has an undo, as during a rollout or a rollback.
+    fn has_request_with_undo(&self, like: &DurableRequest) -> bool {
+        self.requests.all().any(|Row { request, position, .. }| {
+            request.has_undo
+                && (request.method_id, &request.cluster) == (like.method_id, &like.cluster)
+                && self.records[&position.record].is_kept(self.window)
+        })
     }
 
     /// Returns the size of the responses, the arguments and the steps. It reads all records.

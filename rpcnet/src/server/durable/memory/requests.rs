@@ -91,6 +91,10 @@ impl Requests {
         self.rows.get(&id)
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &Row> {
+        self.rows.values()
+    }
+
     pub(super) fn is_open(&self, id: RecordId) -> bool {
         self.get(id).is_some_and(|row| !row.has_ended)
     }

@@ -216,7 +216,7 @@ impl Context {
                 let mut future = pin!(async { run(step.id()).await });
                 tokio::select! {
                     biased;
-                    result = poll_fn(|cx| step.enter(self, || future.as_mut().poll(cx))) => Ok(result),
+                    result = poll_fn(|cx| step.enter(self, cx, |cx| future.as_mut().poll(cx))) => Ok(result),
                     failure = self.interruption(name, timeout) => Err(failure),
                     never = step.run().show_activity() => match never {},
                 }

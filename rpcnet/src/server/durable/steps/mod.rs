@@ -3,14 +3,16 @@
 //! | file | content |
 //! |---|---|
 //! | `context`, `undo`, `step_error` | the methods that a handler and an undo call |
-//! | `open_step` | one running step, and its calls |
+//! | `open_step`, `other_work` | one running step, its calls, and what else it awaits |
 //! | `run` | the state that a handler shares with the writer of its steps |
-//! | `progress`, `phase`, `failure` | the rules of one run, without I/O |
+//! | `progress`, `phase`, `cancelled`, `failure` | the rules of one run, without I/O |
 //! | `replay`, `patches` | the order of stored values, and the answers of `Context::patched`, without I/O |
 
+mod cancelled;
 mod context;
 mod failure;
 mod open_step;
+mod other_work;
 mod patches;
 mod phase;
 mod progress;

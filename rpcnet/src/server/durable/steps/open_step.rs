@@ -1,12 +1,19 @@
 //! A step while its function runs. It gives its keyed call the id, the shared owner and the age of the step.
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Instant};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::{self, Poll},
+    time::Instant,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
     failure::{Failure, Severity, may_have_run_before},
+    other_work::OtherWork,
     progress::Started,
     run::{Run, Urgency},
 };
@@ -34,6 +41,7 @@ struct Step {
     may_have_had_effect: bool,
     earlier_calls: EarlierCalls,
     calls: Mutex<Calls>,
+    other_work: OtherWork,
 }
 
 /// The calls that the function of a step has made.
@@ -44,8 +52,6 @@ struct Calls {
     refusal: Option<&'static str>,
     /// Whether the last call that is not keyed has returned a typed error, without the mark `not_executed`.
     has_typed_error: bool,
-    /// Whether the function has awaited something besides its keyed call, such as a provider before it, or a fallback.
-    has_other_work: bool,
     is_closed: bool,
 }
 
@@ -96,6 +102,7 @@ impl OpenStep {
             may_have_had_effect,
             earlier_calls,
             calls: Mutex::default(),
+            other_work: OtherWork::default(),
         });
 
         step_index::insert(step.row.id, step.clone());
@@ -111,16 +118,19 @@ impl OpenStep {
     }
 
     /// Polls the function of the step. With a wrapper of its future, the compiler cannot prove `Send` for some closures of handlers.
-    pub(super) fn enter<T>(&self, context: &Context, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
-        let poll = STEP.sync_scope(Some(self.0.clone()), || context.enter(poll));
+    pub(super) fn enter<T>(
+        &self,
+        context: &Context,
+        cx: &mut task::Context<'_>,
+        poll: impl FnOnce(&mut task::Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let poll =
+            STEP.sync_scope(Some(self.0.clone()), || context.enter(|| self.0.other_work.watch(cx, poll)));
 
-        if poll.is_pending() {
-            let calls = &mut *self.0.calls.lock();
-            calls.has_other_work |= !matches!(calls.keyed, Some(KeyedCall { end: CallEnd::Running, .. }));
-
-            if let Some(KeyedCall { end: end @ CallEnd::RecordedError, .. }) = &mut calls.keyed {
-                *end = CallEnd::HandledError;
-            }
+        if poll.is_pending()
+            && let Some(KeyedCall { end: end @ CallEnd::RecordedError, .. }) = &mut self.0.calls.lock().keyed
+        {
+            *end = CallEnd::HandledError;
         }
         poll
     }
@@ -249,7 +259,7 @@ impl Step {
             matches!(call.end, CallEnd::Rejected | CallEnd::Failed(_)) && call.possible_runs == 0
         };
         calls.keyed.as_ref().is_some_and(is_unexecuted)
-            && !(calls.has_other_work || self.was_in_doubt || self.may_have_had_effect)
+            && !(self.other_work.is_seen() || self.was_in_doubt || self.may_have_had_effect)
     }
 
     async fn call(
@@ -278,7 +288,7 @@ impl Step {
             Some(response) => (Ok(response), false),
             None => {
                 self.earlier_calls.restore_arguments(method, &mut request);
-                self.send_keyed_call(request, method, send).await
+                self.other_work.exempt(pin!(self.send_keyed_call(request, method, send))).await
             }
         };
 

@@ -25,8 +25,8 @@ impl Context {
     /// }
     /// ```
     ///
-    /// The undo ends only after it has read or [kept](Self::keep_steps) each step with a value. It would otherwise miss the refund of a
-    /// step that a deployment has renamed.
+    /// The undo starts a step, or ends, only after it has read or [kept](Self::keep_steps) each step with a value. It would otherwise
+    /// miss a step that a deployment has renamed, or repeat a refund of the handler.
     ///
     /// # Errors
     ///

@@ -1,7 +1,5 @@
 //! The steps of a request during one run: which of them may start, and whether the request may end. Pure.
 
-mod cancelled;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,
@@ -39,8 +37,8 @@ const INSIDE_OK_ADVICE: &str = "the handler cannot continue or end after that er
 
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    rows: Vec<StepRow>,
-    phase: Phase,
+    pub(super) rows: Vec<StepRow>,
+    pub(super) phase: Phase,
     /// The steps of the handler that runs in this phase.
     by_name: BTreeMap<String, usize>,
     reached: BTreeSet<usize>,
@@ -80,7 +78,7 @@ pub(super) struct StoredStep {
 }
 
 impl StoredStep {
-    fn of(row: &StepRow) -> Option<Self> {
+    pub(super) fn of(row: &StepRow) -> Option<Self> {
         let unknown_fields =
             if row.accepts_dropped_fields { UnknownFields::Ignore } else { UnknownFields::Reject };
         Some(Self { value: row.value.clone()?, unknown_fields })
@@ -141,7 +139,7 @@ impl Progress {
         Some(Self { patches, ..self.for_next_pass() })
     }
 
-    fn for_next_pass(&mut self) -> Self {
+    pub(super) fn for_next_pass(&mut self) -> Self {
         let changed = self.take_last_changes().iter().map(|row| row.number as usize).collect();
         let is_cancelled = !matches!(self.phase, Phase::Forward);
 
@@ -230,6 +228,9 @@ impl Progress {
             return Err(self.fail(used_twice(name)));
         }
         self.check_may_continue(name)?;
+        if let Some(failure) = self.unread_step() {
+            return Err(self.fail(failure));
+        }
 
         if let Some(begun) = self.first_unreached_before(NEW) {
             let problem = format!(
@@ -450,11 +451,15 @@ impl Progress {
         self.has_running_step()
     }
 
+    pub(crate) fn has_running_step(&self) -> bool {
+        !self.running.is_empty()
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    fn first_unreached_before(&self, position: usize) -> Option<&str> {
+    pub(super) fn first_unreached_before(&self, position: usize) -> Option<&str> {
         self.unreached.range(..position).next().map(|index| self.rows[*index].name.as_str())
     }
 

@@ -1,11 +1,9 @@
-//! The rules for a run of a cancelled request: when its handler stops, and when its undo may start and end.
+//! The rules for a run of a cancelled request: when its handler stops, and when its undo may start and end. Pure.
 
 use super::{
-    super::{
-        failure::{Failure, Severity},
-        phase::Phase,
-    },
-    NEW, Progress, StoredStep,
+    failure::{Failure, Severity},
+    phase::Phase,
+    progress::{NEW, Progress, StoredStep},
 };
 use crate::{
     base::Status,
@@ -34,10 +32,6 @@ impl Progress {
         rows
     }
 
-    pub(crate) fn has_running_step(&self) -> bool {
-        !self.running.is_empty()
-    }
-
     /// Returns the progress for the undo, if this run has removed the last doubt.
     pub(crate) fn for_undo(&mut self) -> Option<Self> {
         let is_settled = self.phase.is_settling() && !self.rows.iter().any(StepRow::is_in_doubt);
@@ -47,7 +41,7 @@ impl Progress {
     /// Fails a run whose handler has halted at step `name`, and does not get to the steps in doubt.
     pub(crate) fn fail_at_halt(&mut self, name: &str) -> Status {
         let failure = match self.first_unreached_before(NEW) {
-            Some(begun) if !self.has_ended && !self.has_reached_all_doubts() => {
+            Some(begun) if !self.has_ended() && !self.has_reached_all_doubts() => {
                 let problem = format!(
                     "was begun by an earlier run, and this one stops at step {name:?} without reaching it; deploy code that has that step"
                 );
@@ -64,7 +58,7 @@ impl Progress {
 
     /// Returns the reason why a step is still in doubt after this run. `status` has ended the handler, such as a panic.
     pub(crate) fn failure_of_settling(&mut self, status: Option<&Status>) -> Failure {
-        if self.failure.is_none()
+        if self.failure().is_none()
             && let Some(row) = self.rows.iter().find(|row| row.is_in_doubt())
         {
             let problem = "may have taken effect, and the handler has ended before it";
@@ -76,12 +70,12 @@ impl Progress {
         }
 
         // A task of the handler can have just ended the last such step.
-        let failure = self.failure.clone().unwrap_or_else(is_cancelled);
+        let failure = self.failure().cloned().unwrap_or_else(is_cancelled);
         Failure { advice: Some(SKIP_ADVICE), ..failure }
     }
 
     /// Returns the value of a step that the handler has finished, and notes that the undo knows the step.
-    pub(in crate::server::durable::steps) fn read_for_undo(&mut self, name: &str) -> Option<StoredStep> {
+    pub(super) fn read_for_undo(&mut self, name: &str) -> Option<StoredStep> {
         let Phase::Undo { done, unread } = &mut self.phase else { return None };
 
         let index = *done.get(name)?;
@@ -94,12 +88,17 @@ impl Progress {
         match &self.phase {
             Phase::Forward => None,
             Phase::Settling { .. } => Some(is_cancelled()),
-            Phase::Undo { unread, .. } => {
-                let problem = "has taken effect, but the undo ends without it; read it with `Context::step_value`, or pass it to \
-                               `Context::keep_steps` if it needs no undo";
-                Some(Failure::blocked(Obstacle::Handler, &self.rows[*unread.first()?].name, problem))
-            }
+            Phase::Undo { .. } => self.unread_step(),
         }
+    }
+
+    /// Returns the reason why the undo may neither start a step nor end. Suppose that the step is the handler's own refund.
+    pub(super) fn unread_step(&self) -> Option<Failure> {
+        let Phase::Undo { unread, .. } = &self.phase else { return None };
+
+        let problem = "has taken effect, and the undo has not read it before its first step or its end; read it with `Context::step_value` \
+                       if it needs an undo or has reversed another step, and otherwise pass it to `Context::keep_steps`";
+        Some(Failure::blocked(Obstacle::Handler, &self.rows[*unread.first()?].name, problem))
     }
 }
 
