@@ -68,6 +68,8 @@ fn for_undo(request: &RequestInfo) -> Advice {
         StepState::Failed => {
             step.value.is_none() && (request.arguments.is_some() || Some(&step.name) == request.step.as_ref())
         }
+        // Its keyed call has succeeded, and its function has not.
+        StepState::Done => step.value.is_none() && request.arguments.is_some(),
         _ => false,
     }));
 
@@ -83,17 +85,20 @@ fn for_undo(request: &RequestInfo) -> Advice {
                 Situation::Refused => "Its service refuses to run it again",
                 Situation::Obstructed => "Deploy code that fits, and the workers finish it",
                 _ if first.state == StepState::Failed => {
-                    "Its service has recorded an error, so each run gets that again; check the data, and skip the step (`--skip`)"
+                    "Its service has recorded an error, which each run gets again. Unless the step has a fallback, it waits for `--skip`"
                 }
                 _ => "The workers run it until it succeeds",
             };
             let summary =
                 format!("the undo waits for {}, which may have taken effect. {way}", names(&in_doubt));
 
-            Advice::new(summary).or(format!(
-                "If the data shows that it has not taken effect: rpcnet requests retry {id} --skip='{}'",
-                for_shell(Some(&first.name))
-            ))
+            match first.state {
+                StepState::Done => Advice::new(summary),
+                _ => Advice::new(summary).or(format!(
+                    "If the data shows that it has not taken effect: rpcnet requests retry {id} --skip='{}'",
+                    for_shell(Some(&first.name))
+                )),
+            }
         }
         _ if !has_begun && (is_of_handler || !Situation::of(request).is_fault()) => {
             Advice::new("the undo starts as soon as no step is in doubt")

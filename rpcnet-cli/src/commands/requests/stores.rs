@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     process::ExitCode,
 };
 
@@ -220,22 +221,28 @@ impl Stores<'_> {
         source: Uuid,
         read: impl AsyncFn(&Client) -> Result<T, CallError>,
     ) -> Result<Option<(Client, T)>, CallError> {
-        /// The replicas of a store that has failed would each wait for it.
-        const FAILURES_MAX: usize = 2;
+        let workers = self.sources.get(&source).cloned().unwrap_or_default();
+        let (first, others) = workers.split_at(workers.len().min(1));
+
+        // The workers of a store that has failed each wait for it, so those after the first do that together.
+        let ask =
+            async |(name, client): &(String, Client)| (name.clone(), client.clone(), read(client).await);
+        let others = stream::iter(others).map(&ask).buffered(CONCURRENT_READS_MAX);
+        let mut responses = pin!(stream::iter(first).then(&ask).chain(others));
 
         let mut failures = Vec::new();
-        for (name, client) in self.sources.get(&source).into_iter().flatten() {
-            match read(client).await {
+        while let Some((name, client, response)) = responses.next().await {
+            match response {
                 Ok(value) => {
                     self.has_response = true;
-                    return Ok(Some((client.clone(), value)));
+                    return Ok(Some((client, value)));
                 }
                 // A server lists requests only if it has a durable method, or serves its status.
                 Err(error) if is_unknown_method(&error) => {}
                 Err(error) if error.code() == Some(Code::InvalidArgument) => return Err(error),
-                Err(error) => failures.push((name.clone(), error)),
+                Err(error) => failures.push((name, error)),
             }
-            if failures.len() == FAILURES_MAX {
+            if failures.len() > CONCURRENT_READS_MAX {
                 break;
             }
         }

@@ -376,9 +376,9 @@ END $$;
 -- The first version gives the record a pin that rpcnet.sweep_pins removes together with the request, but without its steps.
 ALTER FUNCTION rpcnet.cancel_request RENAME TO record_cancellation;
 
--- Cancels an open request, and returns false if that changes nothing. With an undo, the request stays open for that. Without p_undo, it has
--- one if any stored request of its method has: a worker without the undo can have stored it, during a rollout or a rollback.
-CREATE FUNCTION rpcnet.cancel_request(p_id uuid, p_operator text, p_undo boolean DEFAULT NULL) RETURNS boolean
+-- Cancels an open request, and returns false if that changes nothing. With an undo, the request stays open for that. If p_undo is NULL, it
+-- also has one if an uncancelled request of its method has: a worker without the undo can have stored it, during a rollout or a rollback.
+CREATE FUNCTION rpcnet.cancel_request(p_id uuid, p_operator text, p_undo boolean) RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '4s' AS $$
 DECLARE
     q rpcnet.requests;
@@ -392,9 +392,9 @@ BEGIN
     END IF;
 
     -- Without its record, the request may have finished, and must not be undone.
-    IF r.id IS NULL OR NOT coalesce(
-        p_undo, q.has_undo OR EXISTS (SELECT FROM rpcnet.requests WHERE cluster = q.cluster AND method_id = q.method_id AND has_undo)
-    ) THEN
+    IF r.id IS NULL OR NOT coalesce(p_undo, q.has_undo OR q.steps_in <> 'journal' AND EXISTS (
+        SELECT FROM rpcnet.requests WHERE cluster = q.cluster AND method_id = q.method_id AND has_undo AND cancelled_by IS NULL
+    )) THEN
         UPDATE rpcnet.requests SET cancelled_by = NULL, has_undo = false WHERE id = p_id;
         PERFORM rpcnet.record_cancellation(p_id, p_operator);
         UPDATE rpcnet.records SET check_at = rpcnet.pin() WHERE id = p_id;
@@ -410,6 +410,17 @@ BEGIN
         WHERE id = p_id;
     UPDATE rpcnet.records SET fence = fence + 1, ends_at = rpcnet.end_of(r), check_at = rpcnet.pin() WHERE id = p_id;
     RETURN true;
+END $$;
+
+-- Its callers, such as release 0.2.5, take a cancel to undo nothing. After their refund by hand, an undo would refund again.
+CREATE FUNCTION rpcnet.cancel_request(p_id uuid, p_operator text) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+    v_is_changed boolean := rpcnet.cancel_request(p_id, p_operator, NULL);
+BEGIN
+    IF EXISTS (SELECT FROM rpcnet.requests WHERE id = p_id AND has_undo AND cancelled_by IS NOT NULL) THEN
+        RAISE 'the request has an undo; cancel it through a worker of RpcNet 0.3, or pass a third argument: true undoes it, and false does not';
+    END IF;
+    RETURN v_is_changed;
 END $$;
 
 -- No worker may run a request whose steps it cannot see. A new version of the schema would not stop those that are running, so this part

@@ -84,7 +84,7 @@ async fn a_cancel_in_sql_finishes_the_step_in_doubt_and_the_undo_commits_with_th
     let postgres = start_postgres();
     Worker::without_runner(&postgres.url()).await.open_booking(&postgres).await;
 
-    let cancel = "SELECT rpcnet.cancel_request(id, 'ann') FROM rpcnet.open_requests";
+    let cancel = "SELECT rpcnet.cancel_request(id, 'ann', NULL) FROM rpcnet.open_requests";
     assert_eq!([postgres.sql(cancel), postgres.sql(cancel)], ["t", "f"]);
 
     let mut worker = Worker::start(&postgres.url()).await;
@@ -189,10 +189,31 @@ async fn a_request_has_an_undo_if_another_stored_one_of_its_method_has() {
 
         update(&postgres, &format!("UPDATE rpcnet.requests SET has_undo = false WHERE request_id = '{ID}'"));
         update(&postgres, &format!("UPDATE rpcnet.requests SET method_id = {other_method} WHERE has_undo"));
-        postgres.sql("SELECT rpcnet.cancel_request(id, 'ann') FROM rpcnet.requests WHERE NOT has_undo");
+        postgres.sql("SELECT rpcnet.cancel_request(id, 'ann', NULL) FROM rpcnet.requests WHERE NOT has_undo");
 
         assert_eq!(postgres.sql("SELECT count(cancelled_by) FROM rpcnet.open_requests"), is_pending);
     }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_cancel_of_0_2_5_starts_no_undo_beside_a_refund_by_hand() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    worker.open_booking(&postgres).await;
+
+    let cancel = "SELECT rpcnet.cancel_request(id, 'ann') FROM rpcnet.requests";
+    let error = sqlx::raw_sql(cancel).execute(worker.store.pool()).await.unwrap_err();
+    assert!(error.to_string().contains("the request has an undo"), "{error}");
+    assert_eq!(postgres.sql("SELECT count(cancelled_by) FROM rpcnet.requests"), "0");
+
+    // A request that 0.2.5 has stored.
+    worker.client.start().book(Uuid::from_u128(99)).await.unwrap();
+    let own = format!("WHERE request_id = '{ID}'");
+    update(&postgres, &format!("UPDATE rpcnet.requests SET has_undo = false, steps_in = 'journal' {own}"));
+
+    assert_eq!(postgres.sql(&format!("{cancel} {own}")), "t");
+    assert_eq!(postgres.sql(&format!("SELECT count(*) FROM rpcnet.open_requests {own}")), "0");
 }
 
 #[tokio::test]
@@ -205,7 +226,7 @@ async fn the_functions_of_0_2_5_leave_their_own_request_alone_once_its_undo_is_p
     let take = "SELECT count(*) FROM rpcnet.requests q, rpcnet.take_requests('prod', q.method_id, q.lane, 1, 9, '0 s', '1 day')";
     assert_eq!(postgres.sql(take), "1");
 
-    postgres.sql("SELECT rpcnet.cancel_request(id, 'ann') FROM rpcnet.open_requests");
+    postgres.sql("SELECT rpcnet.cancel_request(id, 'ann', NULL) FROM rpcnet.open_requests");
     assert_eq!(postgres.sql(take), "0");
 }
 

@@ -83,7 +83,8 @@ pub trait DurableStore: Send + Sync {
     /// Raises the fence of an open request, and marks it as cancelled. Returns false if that changes nothing.
     ///
     /// With an undo, the request stays open, and is due when its last claim has expired. Otherwise its record gets the response of a
-    /// cancellation. `undo` overrides [`DurableRequest::has_undo`].
+    /// cancellation. With `None` for `undo`, [`DurableRequest::has_undo`] of this request, or of any uncancelled one of its method,
+    /// gives it an undo.
     fn cancel<'a>(&'a self, record: RecordId, operator: &'a str, undo: Option<bool>)
     -> StoreFuture<'a, bool>;
 }

@@ -95,7 +95,6 @@ async fn run_passes(
         if let Err(error) = held.write(Vec::new(), WriteKind::Facts(facts)).await {
             return end_without_store(engine, &held.request, &error);
         }
-        Arc::make_mut(&mut held.request).has_undo = true;
     }
 
     // Each run decodes the stored arguments.

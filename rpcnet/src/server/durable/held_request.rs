@@ -158,16 +158,14 @@ impl HeldRequest {
 
     /// Keeps the undo waiting while the run that its cancel has stopped finishes its steps. Returns if there is no such cancel.
     pub(super) async fn delay_undo(&self) {
-        while self.request.has_undo
-            && matches!(self.write(Vec::new(), WriteKind::DelayUndo).await, Ok(Written::Stored))
-        {
+        while matches!(self.write(Vec::new(), WriteKind::DelayUndo).await, Ok(Written::Stored)) {
             sleep(UNDO_DELAY_INTERVAL).await;
         }
     }
 
     /// Ends a run that has lost its claim. After a cancel, its steps would otherwise be in doubt, and would have to run again.
     pub(super) async fn release_to_undo(mut self) {
-        if let Some(run) = self.run.as_ref().filter(|_| self.request.has_undo) {
+        if let Some(run) = &self.run {
             let outcomes = run.progress.lock().take_outcomes();
             let _ = self.write(outcomes, WriteKind::ReleaseToUndo).await;
         }

@@ -387,10 +387,12 @@ impl MemoryRecords {
         has_undo || self.finish(id, self.last_fence, &cancellation).is_ok()
     }
 
-    /// Returns whether another request of the same method has an undo, as during a rollout or a rollback.
+    /// Returns whether another request of the same method has an undo, as during a rollout or a rollback. A cancelled one may
+    /// have got it only from this rule.
     fn has_request_with_undo(&self, like: &DurableRequest) -> bool {
-        self.requests.all().any(|Row { request, position, .. }| {
+        self.requests.all().any(|Row { request, position, cancelled_by, .. }| {
             request.has_undo
+                && cancelled_by.is_none()
                 && (request.method_id, &request.cluster) == (like.method_id, &like.cluster)
                 && self.records[&position.record].is_kept(self.window)
         })

@@ -228,9 +228,6 @@ impl Progress {
             return Err(self.fail(used_twice(name)));
         }
         self.check_may_continue(name)?;
-        if let Some(failure) = self.unread_step() {
-            return Err(self.fail(failure));
-        }
 
         if let Some(begun) = self.first_unreached_before(NEW) {
             let problem = format!(
@@ -238,6 +235,9 @@ impl Progress {
                  allow the new step (`--allow`)"
             );
             return Err(self.fail(Failure::blocked(Obstacle::NewStep, name, &problem)));
+        }
+        if let Some(failure) = self.unread_step() {
+            return Err(self.fail(failure));
         }
         self.check_room(name)?;
 

@@ -24,7 +24,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }),
 };
 
-const SEEDS_DEFAULT: u64 = 45;
+const SEEDS_DEFAULT: u64 = 50;
 
 /// The longest fault of a single worker. It exceeds the timeout of a call.
 const FAULT_MAX: Duration = Duration::from_secs(15);
