@@ -8,6 +8,7 @@ import os
 import pathlib
 import typing
 import unittest
+import uuid
 from contextlib import aclosing, closing
 from decimal import Decimal
 
@@ -85,7 +86,7 @@ class Values(unittest.TestCase):
         self.assertEqual([self.client.pay(cents=5, request_id="order-7"), self.client.pay(cents=5)], [receipt, receipt + 1])
 
     def test_a_started_request_has_a_typed_status(self) -> None:
-        self.assertEqual(self.client.order_status(request_id="absent", wait=60), rpcnet.Unknown())
+        self.assertEqual(self.client.order_status(request_id=str(uuid.uuid4()), wait=60), rpcnet.Unknown())
 
         status = self.client.order_status(request_id=self.client.order_start(id=2**64 - 1), wait=60)
         assert isinstance(status, rpcnet.Succeeded)

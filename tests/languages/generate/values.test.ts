@@ -1,6 +1,7 @@
 // Calls `Samples` with the generated TypeScript clients. tsc checks the calls, as a user's code.
 
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { mock, test } from "node:test";
 import { BasicsClient } from "./clients/basics.js";
@@ -76,7 +77,7 @@ test("a request id pays once", async () => {
 });
 
 test("a started request has a typed status", async () => {
-  assert.deepEqual(await client.orderStatus({ requestId: "absent" }), { state: "unknown" });
+  assert.deepEqual(await client.orderStatus({ requestId: randomUUID() }), { state: "unknown" });
 
   const placed = await client.orderStatus({ requestId: await client.orderStart({ id: 2n ** 64n - 1n }), waitMs: 60_000 });
   assert(placed.state === "succeeded");
