@@ -38,7 +38,8 @@ Stores the request without waiting for its result, and the workers finish it. It
 arguments.";
 
 const STATUS: &str = "\
-Returns the state of the request that this client has sent with the `Idempotency-Key`. It starts nothing, so a retry is always safe.";
+Returns the state of the request that this client has sent with the `Idempotency-Key`. It starts nothing, so a retry is always safe. \
+Without credentials, the key must be a random UUID.";
 
 /// The headers with milliseconds have at most 10 digits.
 const MILLISECONDS_MAX: u64 = 9_999_999_999;

@@ -1,5 +1,7 @@
 """Hooks for schemathesis, which generates requests that the document allows."""
 
+import uuid
+
 import schemathesis
 
 # The results of valid requests: an error of the method, and the rules for idempotency keys.
@@ -15,6 +17,9 @@ def before_call(_context, case, **_options):
     # A call that times out would not show whether its arguments are accepted.
     if int(headers.get("Rpcnet-Timeout-Ms", 0)) < 60_000:
         headers.pop("Rpcnet-Timeout-Ms", None)
+    # Only the description of a status can say that its key depends on the credentials.
+    if case.path.endswith("/status") and "Idempotency-Key" in headers:
+        headers["Idempotency-Key"] = str(uuid.uuid4())
 
 
 @schemathesis.check
