@@ -307,6 +307,19 @@ async fn a_handler_that_no_longer_has_the_step_in_doubt_names_it_and_starts_no_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handler_that_ends_before_the_step_in_doubt_names_the_first_one_that_it_has_left_out() {
+    let (mut shop, requests, _) = cancel_in_doubt(|ctx, tiers, provider| async move {
+        ctx.run_infallible_step("mail", async |_| ()).await?;
+        order_at_provider(ctx, tiers, provider).await
+    })
+    .await;
+
+    shop.deploy_with_undo(|_, _, cents| async move { Ok(cents) }, refund).await;
+    shop.assert_undo_waits(&requests, &[r#"step "charge" may have"#, r#"without reaching step "mail""#])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_undo_that_misses_a_step_or_a_field_waits_for_one_that_knows_it() {
     let (mut shop, requests) = Shop::with_undo(|ctx, _| async move {
         assert_eq!(ctx.step_value::<u64>("charge card")?, None);

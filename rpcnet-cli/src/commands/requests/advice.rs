@@ -64,7 +64,7 @@ fn for_undo(request: &RequestInfo) -> Advice {
     let has_begun = request.steps.iter().any(|step| step.is_undo);
     let in_doubt = Vec::from_iter(request.steps.iter().filter(|step| match step.state {
         StepState::Started | StepState::Unanswered => true,
-        // An error that is stored as a value is no doubt. A reader without the arguments gets no values either.
+        // A step that has stored its error is not in doubt. Values are hidden whenever the arguments are.
         StepState::Failed => {
             step.value.is_none() && (request.arguments.is_some() || Some(&step.name) == request.step.as_ref())
         }

@@ -61,8 +61,12 @@ impl Progress {
         if self.failure().is_none()
             && let Some(row) = self.rows.iter().find(|row| row.is_in_doubt())
         {
-            let problem = "may have taken effect, and the handler has ended before it";
-            let failure = Failure::of_step(Severity::Transient, &row.name, problem);
+            let mut problem = "may have taken effect, and the handler has ended before it".to_owned();
+            if let Some(begun) = self.first_unreached_before(row.number as usize) {
+                problem =
+                    format!("{problem}, without reaching step {begun:?}; deploy code that has that step");
+            }
+            let failure = Failure::of_step(Severity::Transient, &row.name, &problem);
 
             // Another answer of `Context::patched` can lead to the step.
             let obstacle = status.is_none().then_some(Obstacle::UnreachedStep);
