@@ -224,9 +224,12 @@ async fn cancel(found: &Found, arguments: &ArgMatches) -> rpcnet::Result<(Reques
         false => client.cancel(*id).await?,
         true => match client.cancel_without_undo(*id).await {
             Err(error) if error.reason() == Some(Reason::UndecodableArguments) => {
-                return Err(
-                    "the worker is too old for --no-undo, and has no undo; cancel without this flag".into()
-                );
+                return Err(format!(
+                    "the worker is too old for --no-undo, and does not show a pending undo; start a worker of RpcNet 0.3, or use SQL: \
+                     SELECT rpcnet.cancel_request('{}', 'YOUR NAME', false)",
+                    found.request.key
+                )
+                .into());
             }
             result => result?,
         },
@@ -240,6 +243,9 @@ async fn cancel(found: &Found, arguments: &ArgMatches) -> rpcnet::Result<(Reques
         ),
         None if request.steps.iter().any(|step| step.is_undo) => {
             "is cancelled; its undo has stopped before its end, so undo the rest by hand".to_owned()
+        }
+        None if found.request.state == RequestState::Cancelled => {
+            "is cancelled; nothing was undone, and the worker shows no pending undo (one of release 0.2.5 never does)".to_owned()
         }
         None => "is cancelled; nothing was undone, and the workers undo nothing".to_owned(),
     };

@@ -2,11 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    pin::pin,
     process::ExitCode,
 };
 
-use futures_util::{StreamExt, stream};
+use futures_util::{
+    StreamExt,
+    stream::{self, FuturesOrdered},
+};
 use rpcnet::{
     CallError, Channel, Code, Reason,
     requests::{RequestFilter, RequestInfo, RequestsClient},
@@ -222,16 +224,20 @@ impl Stores<'_> {
         read: impl AsyncFn(&Client) -> Result<T, CallError>,
     ) -> Result<Option<(Client, T)>, CallError> {
         let workers = self.sources.get(&source).cloned().unwrap_or_default();
-        let (first, others) = workers.split_at(workers.len().min(1));
+        let mut unasked =
+            workers.iter().map(async |(name, client)| (name.clone(), client.clone(), read(client).await));
 
-        // The workers of a store that has failed each wait for it, so those after the first do that together.
-        let ask =
-            async |(name, client): &(String, Client)| (name.clone(), client.clone(), read(client).await);
-        let others = stream::iter(others).map(&ask).buffered(CONCURRENT_READS_MAX);
-        let mut responses = pin!(stream::iter(first).then(&ask).chain(others));
+        let (mut responses, mut failures) = (FuturesOrdered::new(), Vec::new());
+        loop {
+            // The workers of a store that has failed each wait for it, so after a failure they do that together.
+            let room = if failures.is_empty() {
+                1
+            } else {
+                CONCURRENT_READS_MAX + 1 - failures.len() - responses.len()
+            };
+            responses.extend(unasked.by_ref().take(room));
 
-        let mut failures = Vec::new();
-        while let Some((name, client, response)) = responses.next().await {
+            let Some((name, client, response)) = responses.next().await else { break };
             match response {
                 Ok(value) => {
                     self.has_response = true;
@@ -241,9 +247,6 @@ impl Stores<'_> {
                 Err(error) if is_unknown_method(&error) => {}
                 Err(error) if error.code() == Some(Code::InvalidArgument) => return Err(error),
                 Err(error) => failures.push((name, error)),
-            }
-            if failures.len() > CONCURRENT_READS_MAX {
-                break;
             }
         }
 
