@@ -107,7 +107,9 @@ impl Checkout for Till {
     async fn place(&self, ctx: Context, _request_id: Uuid, cents: u64) -> rpcnet::Result<String> {
         let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
         ctx.run_step("mail", |id| self.mail.confirm(id, charge)).await?;
-        Ok(ctx.run_step("ship", |id| self.shipping.ship(id, cents)).await?)
+
+        // After a refusal, the order stays open until a cancel refunds it.
+        ctx.run_call("ship", |id| self.shipping.ship(id, cents)).await?
     }
 
     async fn undo_place(&self, ctx: Context, _request_id: Uuid, _cents: u64) -> rpcnet::Result<()> {

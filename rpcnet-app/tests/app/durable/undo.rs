@@ -36,6 +36,13 @@ async fn refund(ctx: Context, tiers: Tiers) -> Undone {
     Ok(())
 }
 
+/// An order whose shipment is not in doubt while the warehouse is down.
+async fn order_with_call(ctx: Context, tiers: Tiers, cents: u64) -> Outcome {
+    let charged = ctx.run_step("charge", |id| tiers.charge(id, cents)).await?;
+    ctx.run_call("ship", |id| tiers.ship(id)).await??;
+    Ok(charged)
+}
+
 /// A provider outside of the cluster. It charges once per id, and its responses can get lost.
 #[derive(Clone, Default)]
 struct Provider(Arc<Mutex<ProviderState>>);
@@ -83,7 +90,7 @@ impl Shop {
     {
         let mut shop = Self::secured().await;
         shop.set_warehouse_down(true);
-        shop.deploy_with_undo(plain_order, undo).await;
+        shop.deploy_with_undo(order_with_call, undo).await;
         shop.assert_continued(5).await;
 
         let requests = shop.requests_as(OPERATOR).await;
@@ -330,38 +337,38 @@ async fn an_undo_that_misses_a_step_or_a_field_waits_for_one_that_knows_it() {
     shop.assert_undo_waits(&requests, &[r#"step "charge" has taken effect"#, "step_value", "keep_steps"])
         .await;
 
-    shop.deploy_with_undo(plain_order, |ctx, _| async move {
+    shop.deploy_with_undo(order_with_call, |ctx, _| async move {
         let _ = ctx.step_value::<String>("charge");
         Ok(())
     })
     .await;
     shop.assert_undo_waits(&requests, &[r#"cannot read the value of step "charge""#]).await;
 
-    shop.deploy_with_undo(plain_order, refund).await;
+    shop.deploy_with_undo(order_with_call, refund).await;
     shop.assert_undone(&requests, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_order_is_undone_if_the_attribute_was_added_or_rolled_back_after_its_start() {
     let (mut shop, requests) = Shop::secured_with_open_order().await;
-    shop.deploy_with_undo(plain_order, refund).await;
+    shop.deploy_with_undo(order_with_call, refund).await;
     sleep(2 * MINUTE).await;
 
     // A worker without the attribute gets the cancel.
-    shop.deploy(plain_order).await;
+    shop.deploy(order_with_call).await;
     sleep(MINUTE).await;
     requests.cancel(ID).await.unwrap();
-    shop.deploy_with_undo(plain_order, refund).await;
+    shop.deploy_with_undo(order_with_call, refund).await;
     shop.assert_undone(&requests, 1).await;
 
     let (mut shop, requests) = Shop::with_undo(refund).await;
-    shop.deploy(plain_order).await;
+    shop.deploy(order_with_call).await;
     sleep(2 * MINUTE).await;
     requests.cancel(ID).await.unwrap();
     shop.set_warehouse_down(false);
     shop.assert_undo_waits(&requests, &["this code has no undo", "--no-undo"]).await;
 
-    shop.deploy_with_undo(plain_order, refund).await;
+    shop.deploy_with_undo(order_with_call, refund).await;
     shop.assert_undone(&requests, 1).await;
     shop.assert_books(&[5], 0);
 }
@@ -370,19 +377,19 @@ async fn an_order_is_undone_if_the_attribute_was_added_or_rolled_back_after_its_
 async fn an_order_from_the_time_of_a_rollback_waits_for_the_undo_until_its_removal_is_a_day_old() {
     for (pause, undo) in [(MINUTE, Some(UndoState::Pending)), (25 * HOUR, None)] {
         let mut shop = Shop::secured().await;
-        shop.deploy_with_undo(plain_order, refund).await;
+        shop.deploy_with_undo(order_with_call, refund).await;
         CheckoutClient::new(shop.client.clone()).place(Uuid::from_u128(1), 5).await.unwrap();
 
         shop.kill();
         tokio::time::advance(pause).await;
         shop.set_warehouse_down(true);
-        shop.deploy(plain_order).await;
+        shop.deploy(order_with_call).await;
         shop.assert_continued(5).await;
 
         let requests = shop.requests_as(OPERATOR).await;
         assert_eq!(requests.cancel(ID).await.unwrap().undo, undo);
 
-        shop.deploy_with_undo(plain_order, refund).await;
+        shop.deploy_with_undo(order_with_call, refund).await;
         sleep(2 * MINUTE).await;
         assert_eq!((shop.refunds(), shop.store.open_requests()), (usize::from(undo.is_some()), 0));
     }
@@ -414,12 +421,12 @@ async fn an_undo_runs_again_after_an_error_and_waits_for_an_operator_after_a_fin
         shop.assert_undo_waits(&requests, &["its undo has returned an error", "the provider is down"]).await;
     assert!(order.failures > 1);
 
-    shop.deploy_with_undo(plain_order, |ctx, _| async move { Err(ctx.final_error(ShopError::Declined)) })
+    shop.deploy_with_undo(order_with_call, |ctx, _| async move { Err(ctx.final_error(ShopError::Declined)) })
         .await;
     let order = shop.assert_undo_waits(&requests, &["final error", "Declined", "--no-undo"]).await;
     assert_eq!(order.state, RequestState::Held);
 
-    shop.deploy_with_undo(plain_order, refund).await;
+    shop.deploy_with_undo(order_with_call, refund).await;
     requests.retry(ID).await.unwrap();
     shop.assert_undone(&requests, 1).await;
 }
@@ -462,15 +469,11 @@ async fn a_step_that_has_awaited_a_provider_is_in_doubt_although_its_keyed_call_
             async move {
                 let charge = async |id| {
                     if has_provider_in_each_run || !ctx.is_rerun() {
-                        provider.charge(id).await?;
+                        provider.charge(id).await.unwrap();
                     }
-                    tiers
-                        .ship(id)
-                        .await
-                        .map(|()| 5)
-                        .map_err(|error| ShopError::Unavailable(error.to_string()))
+                    tiers.ship(id).await.map(|()| 5)
                 };
-                Ok(ctx.run_step("charge", charge).await?)
+                ctx.run_call("charge", charge).await?
             }
         };
         shop.deploy_with_undo(handler, refund).await;
@@ -509,7 +512,7 @@ async fn a_step_whose_provider_has_run_beside_its_unexecuted_keyed_call_is_in_do
                     }
                 }
             };
-            Ok(ctx.run_step("charge", charge).await?)
+            ctx.run_call("charge", charge).await?
         };
         shop.deploy_with_undo(handler, refund).await;
         shop.assert_continued(5).await;
@@ -520,6 +523,42 @@ async fn a_step_whose_provider_has_run_beside_its_unexecuted_keyed_call_is_in_do
 
         shop.set_warehouse_down(false);
         shop.assert_undone(&requests, 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_charge_in_a_blocking_call_or_a_spawned_task_is_refunded_beside_an_unexecuted_keyed_call() {
+    for is_spawned in [false, true] {
+        let (mut shop, provider) = (Shop::secured().await, Provider::default());
+        shop.set_warehouse_down(true);
+
+        let handler = {
+            let provider = provider.clone();
+            move |ctx: Context, tiers: Tiers, _| {
+                let provider = provider.clone();
+                async move {
+                    let charge = async |id| {
+                        if is_spawned {
+                            tokio::spawn(async move { provider.charge(id).await });
+                        } else {
+                            provider.0.lock().charges.insert(id);
+                        }
+                        tiers.ship(id).await.map(|()| 5)
+                    };
+                    Ok(ctx.run_step("charge", charge).await?)
+                }
+            }
+        };
+        shop.deploy_with_undo(handler, refund).await;
+        shop.assert_continued(5).await;
+
+        let requests = shop.requests_as(OPERATOR).await;
+        requests.cancel(ID).await.unwrap();
+        shop.assert_undo_waits(&requests, &["the warehouse is down"]).await;
+
+        shop.set_warehouse_down(false);
+        shop.assert_undone(&requests, 1).await;
+        assert_eq!(provider.0.lock().charges.len(), 1);
     }
 }
 

@@ -22,7 +22,7 @@ pub struct StepRow {
     pub in_doubt_since: Option<Instant>,
     /// The keyed call that it has made since then.
     pub call: Option<StepCallMark>,
-    /// Whether its last run has proved that it has no effect: its keyed call was never executed.
+    /// Whether its last run has proved that it has no effect: it is one keyed call, which was never executed.
     pub has_no_effect: bool,
     /// Whether it belongs to the undo of its request. Such steps follow all others.
     pub is_undo: bool,

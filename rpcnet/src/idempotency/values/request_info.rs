@@ -190,7 +190,7 @@ pub enum StepState {
     Unanswered,
     /// It has no value. Its function still runs or has failed, and **may have taken effect**.
     Started,
-    /// It has no value, and its keyed call has provably not run.
+    /// It is a [`run_call`](crate::Context::run_call) whose keyed call has provably not run.
     NotExecuted,
     /// It has no value, and an operator has allowed or skipped it. The handler may run it or leave it out.
     Optional,

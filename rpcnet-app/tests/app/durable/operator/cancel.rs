@@ -30,7 +30,7 @@ async fn a_cancelled_order_is_not_delivered_and_keeps_its_steps_beyond_the_windo
 
     let order = requests.cancel(ID).await.unwrap();
     assert_eq!((order.state, order.cancelled_by.as_deref()), (RequestState::Cancelled, Some(OPERATOR)));
-    assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::NotExecuted)]);
+    assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::Started)]);
 
     shop.set_warehouse_down(false);
     shop.store.set_window(MINUTE);

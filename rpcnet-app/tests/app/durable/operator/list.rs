@@ -14,7 +14,7 @@ async fn show_has_the_caller_the_arguments_the_age_the_steps_the_last_error_and_
         ("Checkout/place", Some(ID), Some(CUSTOMER))
     );
     assert_eq!((order.state, order.arguments.as_deref()), (RequestState::Waiting, Some(r#"{"cents":5}"#)));
-    assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::NotExecuted)]);
+    assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::Started)]);
     assert_eq!((order.steps[0].value.as_deref(), order.step.as_deref()), (Some("5"), Some("ship")));
     assert_contains(order.error.as_ref().unwrap(), &["the warehouse is down"]);
     assert!(order.age.abs_diff(3 * MINUTE) < MINUTE && order.failures > 5, "{order:?}");

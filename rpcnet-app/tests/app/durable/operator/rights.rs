@@ -40,7 +40,7 @@ async fn no_wildcard_gives_the_right_to_change_and_only_that_of_the_reports_show
 
         let order = requests.show(ID).await.unwrap().unwrap();
         let listed = requests.list(&filter(|_| {})).await.unwrap();
-        assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::NotExecuted)]);
+        assert_eq!(steps_of(&order), [("charge", StepState::Done), ("ship", StepState::Started)]);
         assert_eq!(
             [order.arguments.is_some(), order.steps[0].value.is_some(), order.steps[0].id.is_some()],
             [shows_data; 3]

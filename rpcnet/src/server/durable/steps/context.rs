@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     failure::{Failure, Severity, unreadable},
-    open_step::{OpenStep, StepEnd},
+    open_step::{OpenStep, StepEnd, StepKind},
     progress::{Reached, StoredStep},
     run::{Run, Urgency},
     step_error::StepError,
@@ -89,7 +89,7 @@ impl Context {
         E: Display,
         F: Future<Output = Result<T, E>>,
     {
-        let stored = self.run_until_stored(name, timeout, run, |_| None).await?;
+        let stored = self.run_until_stored(name, StepKind::Function, timeout, run, |_| None).await?;
 
         if stored.value.is_error {
             let problem =
@@ -99,8 +99,8 @@ impl Context {
         Ok(self.decode_value(name, &stored)?)
     }
 
-    /// Like [`run_step`](Self::run_step), for a call whose method can refuse. It stores that error too, and returns it inside `Ok`, so
-    /// that the handler can continue.
+    /// Like [`run_step`](Self::run_step), for a step that is one call and has no other effect. If the method refuses, it stores that
+    /// error too, and returns it inside `Ok`, so that the handler can continue.
     ///
     /// ```
     /// # use rpcnet::prelude::*;
@@ -123,6 +123,9 @@ impl Context {
     /// It stores the recorded error of a keyed method, and the typed error of any other. It also reads the values of `run_step`, so a
     /// step can change to it while requests are open.
     ///
+    /// The outcome of the call counts as that of the step. So an undo need not wait for a keyed call that has provably not run, as during
+    /// an outage of its service.
+    ///
     /// # Errors
     ///
     /// Returns each other error as `run_step` does, such as a timeout, or an error with the mark [`not_executed`](Self::not_executed).
@@ -140,7 +143,7 @@ impl Context {
             CallError::App(error) => Some(encode(error, true)),
             _ => None,
         };
-        let stored = self.run_until_stored(name, TIMEOUT_DEFAULT, call, encode_error).await?;
+        let stored = self.run_until_stored(name, StepKind::Call, TIMEOUT_DEFAULT, call, encode_error).await?;
 
         if stored.value.is_error {
             return Ok(Err(self.decode_value(name, &stored)?));
@@ -201,11 +204,12 @@ impl Context {
     async fn run_until_stored<T: Serialize, E: Display, F: Future<Output = Result<T, E>>>(
         &self,
         name: &str,
+        kind: StepKind,
         timeout: Duration,
         run: impl FnOnce(Uuid) -> F,
         encode_error: impl FnOnce(&E) -> Option<Result<StepValue, CodecError>>,
     ) -> Result<StoredStep, StepError<E>> {
-        let step = match self.enter_step(name).await? {
+        let step = match self.enter_step(name, kind).await? {
             Entered::Stored(stored) => return Ok(stored),
             Entered::Started(step) => step,
         };
@@ -230,7 +234,7 @@ impl Context {
         Err(step.run().halt(name).await.into())
     }
 
-    async fn enter_step(&self, name: &str) -> Result<Entered, Status> {
+    async fn enter_step(&self, name: &str, kind: StepKind) -> Result<Entered, Status> {
         let run = self.durable_run(name)?;
         if current_step().is_some() {
             let problem = "runs inside another step, whose value would hide it from the next run; run the two one after the other";
@@ -249,7 +253,7 @@ impl Context {
             return Err(run.halt(name).await);
         }
 
-        let step = OpenStep::new(run, run.start(self, name, &reached).await?);
+        let step = OpenStep::new(run, kind, run.start(self, name, &reached).await?);
         if !run.wait_for_write(Urgency::Flushed).await {
             return Err(stop(
                 &step,

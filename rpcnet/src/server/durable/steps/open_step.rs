@@ -41,7 +41,17 @@ struct Step {
     may_have_had_effect: bool,
     earlier_calls: EarlierCalls,
     calls: Mutex<Calls>,
-    other_work: OtherWork,
+    /// `None` for [`StepKind::Function`].
+    other_work: Option<OtherWork>,
+}
+
+/// The work that a handler declares for a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StepKind {
+    /// Any effects. No worker can see those of a blocking call or a spawned task, so only a value ends the doubt.
+    Function,
+    /// One call, whose outcome is that of the step.
+    Call,
 }
 
 /// The calls that the function of a step has made.
@@ -92,6 +102,7 @@ pub(super) enum StepEnd {
 impl OpenStep {
     pub(super) fn new(
         run: &Arc<Run>,
+        kind: StepKind,
         Started { mut row, was_in_doubt, may_have_had_effect }: Started,
     ) -> Self {
         let earlier_calls = EarlierCalls::decode(row.earlier_calls.take().as_deref());
@@ -102,7 +113,7 @@ impl OpenStep {
             may_have_had_effect,
             earlier_calls,
             calls: Mutex::default(),
-            other_work: OtherWork::default(),
+            other_work: (kind == StepKind::Call).then(OtherWork::default),
         });
 
         step_index::insert(step.row.id, step.clone());
@@ -124,8 +135,12 @@ impl OpenStep {
         cx: &mut task::Context<'_>,
         poll: impl FnOnce(&mut task::Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
-        let poll =
-            STEP.sync_scope(Some(self.0.clone()), || context.enter(|| self.0.other_work.watch(cx, poll)));
+        let poll = STEP.sync_scope(Some(self.0.clone()), || {
+            context.enter(|| match &self.0.other_work {
+                Some(other_work) => other_work.watch(cx, poll),
+                None => poll(cx),
+            })
+        });
 
         if poll.is_pending()
             && let Some(KeyedCall { end: end @ CallEnd::RecordedError, .. }) = &mut self.0.calls.lock().keyed
@@ -252,14 +267,15 @@ impl Step {
         };
     }
 
-    /// Returns whether the error of the function shows that no run of the step has taken effect. Only a keyed call can prove that,
-    /// and not with a recorded error, which can be the timeout of a provider.
+    /// Returns whether the error of the function shows that no run of the step has taken effect. Only a step that is one keyed call
+    /// can prove that, and not with a recorded error, which can be the timeout of a provider.
     fn proves_no_effect(&self, calls: &Calls) -> bool {
         let is_unexecuted = |call: &KeyedCall| {
             matches!(call.end, CallEnd::Rejected | CallEnd::Failed(_)) && call.possible_runs == 0
         };
         calls.keyed.as_ref().is_some_and(is_unexecuted)
-            && !(self.other_work.is_seen() || self.was_in_doubt || self.may_have_had_effect)
+            && self.other_work.as_ref().is_some_and(|other_work| !other_work.is_seen())
+            && !(self.was_in_doubt || self.may_have_had_effect)
     }
 
     async fn call(
@@ -288,7 +304,12 @@ impl Step {
             Some(response) => (Ok(response), false),
             None => {
                 self.earlier_calls.restore_arguments(method, &mut request);
-                self.other_work.exempt(pin!(self.send_keyed_call(request, method, send))).await
+
+                let call = pin!(self.send_keyed_call(request, method, send));
+                match &self.other_work {
+                    Some(other_work) => other_work.exempt(call).await,
+                    None => call.await,
+                }
             }
         };
 

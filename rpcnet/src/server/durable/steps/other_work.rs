@@ -1,4 +1,4 @@
-//! Notices whether the function of a step waits for anything besides its keyed call, such as a provider or a fallback.
+//! Notices whether the function of `Context::run_call` waits for anything besides its keyed call, such as a provider or a fallback.
 //!
 //! Such work can run beside that call, as in `join!`, so `Poll::Pending` alone does not show it. But each future that waits keeps or wakes
 //! its waker. The function therefore gets a waker of its own, and only the keyed call gets that of the task.
