@@ -10,7 +10,7 @@ use rpcnet::transport::{
     tls::{Tls, TlsError},
 };
 use rpcnet::workspace::text::{self, is_blank, is_quote};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 use super::{key_file::KeyFile, keyring::Keyring, seal::KeyError};
@@ -212,10 +212,24 @@ struct TlsSection {
     certificate: PathBuf,
     key: PathBuf,
     roots: PathBuf,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "one_or_many")]
     revocation_lists: Vec<PathBuf>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "one_or_many")]
     servers: Vec<String>,
+}
+
+fn one_or_many<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a string, or a list of strings")]
+    enum Values<T> {
+        One(T),
+        Many(Vec<T>),
+    }
+
+    Ok(match Values::deserialize(deserializer)? {
+        Values::One(value) => vec![value],
+        Values::Many(values) => values,
+    })
 }
 
 #[derive(Deserialize)]

@@ -5,7 +5,7 @@ use rpcnet_http::HttpServer;
 
 use super::*;
 
-const LISTS: &str = "revocation_lists = ['revoked.crl']";
+const LISTS: &str = "revocation_lists = 'revoked.crl'";
 
 impl Site {
     fn list_file(&self) -> PathBuf {

@@ -1,11 +1,11 @@
 //! The revocation lists that a new connection meets.
 
-use rcgen::{CrlIssuingDistributionPoint, CrlScope};
+use rcgen::{CrlIssuingDistributionPoint, CrlScope, DnValue, Issuer};
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn each_list_applies_only_to_the_authority_that_has_signed_it() {
+async fn an_entry_of_a_namesake_spares_a_later_certificate_with_its_serial_number() {
     let (site, namesake) = (Site::new(), Authority::new("first", None));
     site.set_lists(&[namesake.list(2), site.authority.list(3), site.authority.list(4)]);
     let server = site.serve(1).await;
@@ -13,6 +13,69 @@ async fn each_list_applies_only_to_the_authority_that_has_signed_it() {
     client(site.tls(2), &server).write(0).await.unwrap();
     assert_revoked(site.tls(3), &server).await;
     assert_revoked(site.tls(4), &server).await;
+}
+
+/// Returns a list that revokes the certificate now, with this common name as its issuer.
+fn current_list(name: DnValue, key: &KeyPair, serial: u8) -> String {
+    let mut issuer = CertificateParams::default();
+    issuer.distinguished_name.push(DnType::CommonName, name);
+
+    let mut params = list_params(1, &[serial]);
+    params.revoked_certs[0].revocation_time = SystemTime::now().into();
+    params.signed_by(&Issuer::new(issuer, key)).unwrap().pem().unwrap()
+}
+
+fn forms_of_the_first_name() -> [DnValue; 5] {
+    [
+        "first".into(),
+        " First ".into(),
+        DnValue::PrintableString("first".try_into().unwrap()),
+        DnValue::TeletexString("first".try_into().unwrap()),
+        DnValue::BmpString("first".try_into().unwrap()),
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_applies_however_its_authority_has_written_its_name() {
+    for name in forms_of_the_first_name().into_iter().chain(["first of the site".into()]) {
+        let (site, warnings) = (Site::new(), Warnings::capture());
+        site.set_lists(&[current_list(name, site.authority.0.key(), 3)]);
+        let server = site.serve(1).await;
+
+        client(site.tls(2), &server).write(0).await.unwrap();
+        assert_eq!(warnings.text(), "");
+        assert_revoked(site.tls(3), &server).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_list_of_a_new_root_revokes_the_certificates_of_the_earlier_one_with_its_name() {
+    for (name, has_new_root) in forms_of_the_first_name().into_iter().zip([true, false].into_iter().cycle()) {
+        let (site, renewed) = (Site::new(), Authority::new("first", None));
+        let team = Authority::new("team", Some(&site.authority));
+
+        let [leaf, intermediate] =
+            [3, Authority::SERIAL].map(|serial| current_list(name.clone(), renewed.0.key(), serial));
+        site.set_lists(&[
+            if has_new_root { renewed.root() } else { String::new() },
+            team.root(),
+            leaf,
+            intermediate,
+        ]);
+        let server = site.serve(1).await;
+
+        client(site.tls(2), &server).write(0).await.unwrap();
+        assert_revoked(site.tls(3), &server).await;
+        assert_revoked(site.tls_from(4, &team), &server).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_list_of_an_authority_with_another_name_and_key_revokes_nothing() {
+    let (site, other) = (Site::new(), Authority::new("second", None));
+    site.set_lists(&[other.root(), current_list("second".into(), other.0.key(), 2)]);
+
+    client(site.tls(2), &site.serve(1).await).write(0).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -105,6 +105,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.serial_number = Some(vec![Self::SERIAL].into());
+        params.not_before = rcgen::date_time_ymd(2021, 1, 1);
 
         Self(match parent {
             Some(parent) => CertifiedIssuer::signed_by(params, key, &parent.0).unwrap(),
@@ -130,7 +131,7 @@ impl Authority {
     }
 }
 
-/// All lists have the same times, so that only their numbers order them.
+/// All lists have the same times, so that only their numbers order them. These precede the validity of each certificate.
 fn list_params(number: u64, processes: &[u8]) -> CertificateRevocationListParams {
     let entry = |&process: &u8| RevokedCertParams {
         serial_number: vec![process].into(),
@@ -183,7 +184,7 @@ impl Site {
     fn security_file(&self, process: u8, line: &str) -> PathBuf {
         let path = self.issue(process, &self.authority).with_extension("toml");
         let text = format!(
-            "[tls]\ncertificate = '{process}'\nkey = '{process}'\nroots = 'ca.crt'\nservers = ['spiffe://site/*']\n{line}\n\
+            "[tls]\ncertificate = '{process}'\nkey = '{process}'\nroots = 'ca.crt'\nservers = 'spiffe://site/*'\n{line}\n\
              [gossip]\nkeys = 'gossip.keys'\n"
         );
 

@@ -3,27 +3,41 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, OnceLock},
+    time::SystemTime,
 };
 
 use parking_lot::Mutex;
-use rustls::{crypto::WebPkiSupportedAlgorithms, pki_types::SubjectPublicKeyInfoDer};
+use rustls::{crypto::WebPkiSupportedAlgorithms, pki_types::CertificateDer};
 
-use super::{pem::PemOrigin, problem::TlsProblem, revocation_list::RevocationList};
+use super::{
+    authority::{Authority, Name},
+    certificate,
+    pem::PemOrigin,
+    problem::TlsProblem,
+    revocation_list::RevocationList,
+};
 
 /// The number of earlier lists that a process remembers. One list can stay unreadable for good, while other ones change each hour.
 const EARLIER_LISTS_MAX: usize = 32;
 
-/// The number of authorities of which a list remembers that they have only the name of its signer. Each new key adds one.
-const NON_SIGNERS_MAX: usize = 16;
+/// The number of authorities of which a list remembers that they have not signed it.
+const NON_SIGNERS_MAX: usize = 64;
 
 /// A list from a file, or the reason why it is unreadable.
 pub(super) type GivenList = (PemOrigin, Result<RevocationList, String>);
 
-/// A root, or an intermediate authority in a verified chain. Two of them can have the same name and the same serial numbers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Authority {
-    pub(super) name: Vec<u8>,
-    pub(super) key: SubjectPublicKeyInfoDer<'static>,
+/// The parts of a certificate that an entry of a list is compared with.
+#[derive(Clone, Copy)]
+pub(super) struct Issued<'a> {
+    pub(super) serial: &'a [u8],
+    valid_since: SystemTime,
+}
+
+impl<'a> Issued<'a> {
+    pub(super) fn new(serial: &'a [u8], certificate: &CertificateDer<'_>) -> Self {
+        let validity = certificate::validity(certificate);
+        Self { serial, valid_since: validity.map_or(SystemTime::UNIX_EPOCH, |(start, _)| start) }
+    }
 }
 
 #[derive(Debug)]
@@ -45,11 +59,11 @@ impl List {
         if self.signer.get() == Some(authority) {
             return true;
         }
-        if self.content.issuer != authority.name || self.non_signers.lock().contains(authority) {
+        if self.non_signers.lock().contains(authority) {
             return false;
         }
 
-        let is_signer = self.content.is_signed_by(&authority.key, algorithms);
+        let is_signer = self.content.is_signed_by(authority, algorithms);
         if is_signer {
             self.signer.get_or_init(|| authority.clone());
         } else {
@@ -154,28 +168,41 @@ impl Lists {
         }
     }
 
-    /// Returns whether `authority` has revoked its certificate with this serial number.
-    pub(super) fn revoke(&self, authority: &Authority, serial: &[u8]) -> bool {
-        self.applied()
-            .any(|list| list.content.revoked.contains_key(serial) && list.is_from(authority, self.algorithms))
+    /// Returns whether a list revokes this certificate of `authority`.
+    pub(super) fn revoke(&self, authority: &Authority, issued: Issued<'_>) -> bool {
+        let is_listed = |list: &&Arc<List>| list.content.revoked.contains_key(issued.serial);
+
+        self.revoke_by_name(&authority.name, issued)
+            || self.applied().filter(is_listed).any(|list| list.is_from(authority, self.algorithms))
+    }
+
+    /// Returns whether a list of any key with the name of `issuer` can mean this certificate.
+    ///
+    /// After a change of its key, an authority signs one list for the certificates of both keys. But a new authority of the same name
+    /// can also use the serial numbers again, so an entry from before the validity of a certificate means another one.
+    pub(super) fn revoke_by_name(&self, issuer: &Name, issued: Issued<'_>) -> bool {
+        self.applied().filter(|list| list.content.issuer == *issuer).any(|list| {
+            list.content
+                .revoked
+                .get(issued.serial)
+                .is_some_and(|&revoked_at| revoked_at >= issued.valid_since)
+        })
     }
 
     /// Returns the signer of each list with this issuer and this serial number, or `None` if it is unknown.
     pub(super) fn signers_that_list(
         &self,
-        issuer: &[u8],
+        issuer: &Name,
         serial: &[u8],
     ) -> impl Iterator<Item = Option<&Authority>> {
         self.applied()
-            .filter(move |list| list.content.issuer == issuer && list.content.revoked.contains_key(serial))
+            .filter(move |list| list.content.issuer == *issuer && list.content.revoked.contains_key(serial))
             .map(|list| list.signer.get())
     }
 
     /// Returns the issuer of each list that has an entry.
-    pub(super) fn revoking_names(&self) -> impl Iterator<Item = &[u8]> {
-        self.applied()
-            .filter(|list| !list.content.revoked.is_empty())
-            .map(|list| list.content.issuer.as_slice())
+    pub(super) fn revoking_names(&self) -> impl Iterator<Item = &Name> {
+        self.applied().filter(|list| !list.content.revoked.is_empty()).map(|list| &list.content.issuer)
     }
 
     pub(super) fn problems(&self) -> Vec<TlsProblem> {
@@ -242,7 +269,7 @@ mod tests {
 
         for _ in 0..3 {
             lists.find_lists_of(&namesake);
-            assert!(!lists.revoke(&namesake, &[7]));
+            assert!(!lists.revoke(&namesake, Issued { serial: &[7], valid_since: SystemTime::now() }));
         }
         assert_eq!(CHECKS.load(Ordering::Relaxed), 1);
     }

@@ -3,6 +3,7 @@
 // `list_file` finds the revocation lists of a file, `lists` decides which of them apply, `trust` checks chains, and `root_chains`
 // the roots. `problem` has their faults for the log and for `rpcnet why`, and `distrust` ends the connections that are no longer accepted.
 
+mod authority;
 mod builder;
 pub(in crate::transport) mod certificate;
 #[cfg(feature = "development")]

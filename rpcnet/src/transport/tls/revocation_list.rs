@@ -7,12 +7,10 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use der::{Reader, SliceReader, Tag, asn1::AnyRef};
-use rustls::{
-    crypto::WebPkiSupportedAlgorithms,
-    pki_types::{CertificateDer, SubjectPublicKeyInfoDer},
-};
+use rustls::{crypto::WebPkiSupportedAlgorithms, pki_types::CertificateDer};
 
 use super::{
+    authority::{Authority, Name},
     certificate::{read_sequence, read_time, read_value},
     signed::Signed,
 };
@@ -36,7 +34,7 @@ type Number = (usize, Vec<u8>);
 pub struct RevocationList {
     /// The time of each revocation, by the serial number.
     pub revoked: BTreeMap<Vec<u8>, SystemTime>,
-    pub(super) issuer: Vec<u8>,
+    pub(super) issuer: Name,
     encoded: Vec<u8>,
     issued_at: Option<SystemTime>,
     number: Option<Number>,
@@ -67,7 +65,7 @@ impl RevocationList {
 
         read_optional(&mut fields, Tag::Integer)?;
         read_value(&mut fields, Tag::Sequence)?;
-        list.issuer = read_value(&mut fields, Tag::Sequence)?.to_vec();
+        list.issuer = Name::new(read_value(&mut fields, Tag::Sequence)?);
         let issued_at = read_time(&mut fields)?;
         list.issued_at = Some(issued_at);
 
@@ -104,24 +102,19 @@ impl RevocationList {
         Ok(())
     }
 
-    /// Returns whether a process with this root applies the list to the certificates of the root.
+    /// Returns whether this root has signed the list.
     pub fn is_from(&self, root: &CertificateDer<'_>) -> bool {
         webpki::anchor_from_trusted_cert(root).is_ok_and(|root| {
-            *root.subject == *self.issuer
-                && self.is_signed_by(
-                    &webpki::spki_for_anchor(&root),
-                    super::provider().signature_verification_algorithms,
-                )
+            self.is_signed_by(&Authority::of_root(&root), super::provider().signature_verification_algorithms)
         })
     }
 
-    /// With an unsupported algorithm such as SHA-1, the name of the issuer decides. The list comes from the operator's own files.
-    pub(super) fn is_signed_by(
-        &self,
-        key: &SubjectPublicKeyInfoDer<'_>,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> bool {
-        Signed::parse(&self.encoded).is_ok_and(|signed| signed.is_signed_by(key, algorithms).unwrap_or(true))
+    /// The key decides, because a signer can leave out parts of its name. With an unsupported algorithm such as SHA-1, the name does.
+    /// The list comes from the operator's own files.
+    pub(super) fn is_signed_by(&self, authority: &Authority, algorithms: WebPkiSupportedAlgorithms) -> bool {
+        Signed::parse(&self.encoded).is_ok_and(|signed| {
+            signed.is_signed_by(&authority.key, algorithms).unwrap_or(self.issuer == authority.name)
+        })
     }
 
     /// Returns whether this list is a later edition of another one of its authority.

@@ -6,15 +6,16 @@
 use rustls::{crypto::WebPkiSupportedAlgorithms, pki_types::CertificateDer};
 
 use super::{
+    authority::{Authority, Name},
     certificate,
-    lists::{Authority, Lists},
+    lists::{Issued, Lists},
     signed::Signed,
 };
 
 struct Root<'a> {
     own: &'a Authority,
-    serial: &'a [u8],
-    issuer: &'a [u8],
+    issued: Issued<'a>,
+    issuer: Name,
     /// `None` if only webpki can read the certificate.
     signed: Option<Signed<'a>>,
     /// The positions of the roots that have issued this one. A renewed authority has several certificates with one name and key.
@@ -48,10 +49,13 @@ impl<'a> RootChains<'a> {
     ) -> Self {
         let mut roots = Vec::new();
         for (encoded, own) in certificates.iter().zip(authorities) {
-            let (serial, issuer) =
-                certificate::serial_and_issuer(encoded).unwrap_or((&[][..], own.name.as_slice()));
+            let (serial, issuer) = match certificate::serial_and_issuer(encoded) {
+                Ok((serial, issuer)) => (serial, Name::new(issuer)),
+                Err(_) => (&[][..], own.name.clone()),
+            };
+            let issued = Issued::new(serial, encoded);
             let mut root =
-                Root { own, serial, issuer, signed: Signed::parse(encoded).ok(), parents: Vec::new() };
+                Root { own, issued, issuer, signed: Signed::parse(encoded).ok(), parents: Vec::new() };
 
             let is_parent = |&index: &usize| root.is_issued_by(&authorities[index], algorithms);
             root.parents = (0..authorities.len()).filter(is_parent).collect();
@@ -61,17 +65,17 @@ impl<'a> RootChains<'a> {
     }
 
     /// Returns each root with the name of its issuer, for [`removed_since`](Self::removed_since).
-    pub(super) fn issuers(&self) -> Vec<(Authority, Vec<u8>)> {
-        self.roots.iter().map(|root| (root.own.clone(), root.issuer.to_vec())).collect()
+    pub(super) fn issuers(&self) -> Vec<(Authority, Name)> {
+        self.roots.iter().map(|root| (root.own.clone(), root.issuer.clone())).collect()
     }
 
     /// Returns the `earlier` roots whose lists no longer matter.
     ///
     /// An intermediate can still be trusted through another root, or be above one. Only its siblings rule out both, as after a rotation.
-    pub(super) fn removed_since(&self, earlier: &[(Authority, Vec<u8>)]) -> Vec<Authority> {
+    pub(super) fn removed_since(&self, earlier: &[(Authority, Name)]) -> Vec<Authority> {
         let has_only_siblings =
-            |issuer: &[u8]| self.roots.iter().all(|root| root.issuer == issuer && !root.is_self_issued());
-        let is_removed = |(own, issuer): &&(Authority, Vec<u8>)| {
+            |issuer: &Name| self.roots.iter().all(|root| root.issuer == *issuer && !root.is_self_issued());
+        let is_removed = |(own, issuer): &&(Authority, Name)| {
             self.roots.iter().all(|root| root.own != own)
                 && (*issuer == own.name || has_only_siblings(issuer))
         };
@@ -93,11 +97,15 @@ impl<'a> RootChains<'a> {
 
     fn is_listed(&self, root: &Root<'_>, lists: &Lists) -> bool {
         if !root.parents.is_empty() {
-            return root.parents.iter().any(|&parent| lists.revoke(self.roots[parent].own, root.serial));
+            return root.parents.iter().any(|&parent| lists.revoke(self.roots[parent].own, root.issued));
+        }
+
+        if !root.is_self_issued() && lists.revoke_by_name(&root.issuer, root.issued) {
+            return true;
         }
 
         // Without the key of the issuer, its name decides. The list comes from the operator's own files.
-        lists.signers_that_list(root.issuer, root.serial).any(|signer| match signer {
+        lists.signers_that_list(&root.issuer, root.issued.serial).any(|signer| match signer {
             Some(signer) => root.is_issued_by(signer, self.algorithms),
             None => !root.is_self_issued(),
         })
@@ -109,7 +117,7 @@ impl<'a> RootChains<'a> {
 
         missing.iter().flatten().any(|&issuer| {
             let below = self.roots.iter().zip(&missing).filter(|(_, other)| **other == Some(issuer));
-            let below = Vec::from_iter(below.map(|(root, _)| root.own.name.as_slice()));
+            let below = Vec::from_iter(below.map(|(root, _)| &root.own.name));
 
             below.len() < self.roots.len()
                 && lists.revoking_names().any(|name| name != issuer && !below.contains(&name))
@@ -117,12 +125,12 @@ impl<'a> RootChains<'a> {
     }
 
     /// Returns the name of the first authority above `root` that is not in the roots.
-    fn missing_issuer(&self, root: &Root<'a>) -> Option<&'a [u8]> {
+    fn missing_issuer<'r>(&'r self, root: &'r Root<'a>) -> Option<&'r Name> {
         let chain =
             std::iter::successors(Some(root), |root| root.parents.first().map(|&parent| &self.roots[parent]));
 
         // Authorities that have signed each other form a cycle.
         let top = chain.take(self.roots.len()).find(|root| root.parents.is_empty())?;
-        (!top.is_self_issued()).then_some(top.issuer)
+        (!top.is_self_issued()).then_some(&top.issuer)
     }
 }

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use rustls::{
     CertificateError, RootCertStore,
     crypto::WebPkiSupportedAlgorithms,
-    pki_types::{CertificateDer, TrustAnchor, UnixTime},
+    pki_types::{CertificateDer, UnixTime},
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::{
+    authority::{Authority, Name},
     certificate,
     error::TlsError,
     list_file::FileLists,
-    lists::{Authority, GivenList, Lists},
+    lists::{GivenList, Issued, Lists},
     pem::{PemOrigin, PemText},
     problem::TlsProblem,
     root_chains::RootChains,
@@ -55,7 +56,7 @@ pub(super) struct Trust {
     pub(super) lists: Lists,
     /// Whether each of `roots` is revoked. Two certificates with one name and key can differ in this.
     revoked_roots: Vec<bool>,
-    issuers: Vec<(Authority, Vec<u8>)>,
+    issuers: Vec<(Authority, Name)>,
     unchecked_issuer: Option<TlsProblem>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -75,7 +76,7 @@ impl Trust {
                 .map_err(|error| files.roots.invalid_pem_error("root certificate", error))?;
         }
 
-        let authorities = Vec::from_iter(roots.roots.iter().map(authority_of));
+        let authorities = Vec::from_iter(roots.roots.iter().map(Authority::of_root));
         let chains = RootChains::new(&certificates, &authorities, algorithms);
         let mut lists = Lists::new(files.given_lists(), &authorities, algorithms);
         if let Some(previous) = previous {
@@ -132,26 +133,21 @@ impl Trust {
 
     fn is_path_revoked(&self, path: &VerifiedPath<'_>) -> bool {
         let intermediates = || path.intermediate_certificates();
-        let serials =
-            [path.end_entity().serial()].into_iter().chain(intermediates().map(webpki::Cert::serial));
+        let certificates = [&**path.end_entity()].into_iter().chain(intermediates());
         let issuers = intermediates()
             .map(|issuer| Authority {
-                name: issuer.subject().to_vec(),
+                name: Name::new(issuer.subject()),
                 key: issuer.subject_public_key_info(),
             })
-            .chain([authority_of(path.anchor())]);
+            .chain([Authority::of_root(path.anchor())]);
 
         let mut is_revoked = false;
-        for (serial, issuer) in serials.zip(issuers) {
+        for (certificate, issuer) in certificates.zip(issuers) {
             self.lists.find_lists_of(&issuer);
-            is_revoked |= self.lists.revoke(&issuer, serial);
+            is_revoked |= self.lists.revoke(&issuer, Issued::new(certificate.serial(), &certificate.der()));
         }
 
         let root = self.roots.roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
         is_revoked || root.is_some_and(|root| self.revoked_roots[root])
     }
-}
-
-fn authority_of(root: &TrustAnchor<'_>) -> Authority {
-    Authority { name: root.subject.to_vec(), key: webpki::spki_for_anchor(root) }
 }
