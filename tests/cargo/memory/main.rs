@@ -5,6 +5,7 @@
 mod buffers;
 mod decoding;
 mod deployed;
+mod durable;
 mod layers;
 mod records;
 

@@ -28,7 +28,7 @@ use super::{
     check::outline::{Outline, Tee},
     model::{
         arguments::{ArgumentNames, Parameters},
-        erased::{ErasedSerialize, Source},
+        erased::{ErasedSerialize, Event, Sink, Source},
     },
     reader::{self, Coverage, ReadValue, Reader},
 };
@@ -58,6 +58,37 @@ pub(super) fn encode(
     let (text, skipped_fields) = writer.finish();
     out.extend_from_slice(&text);
     Ok(skipped_fields)
+}
+
+/// Returns whether the text of a value has more than `bytes_max` bytes. It writes no part that begins after that limit.
+pub(super) fn exceeds(value: &dyn ErasedSerialize, names: ArgumentNames<'_>, bytes_max: usize) -> bool {
+    struct Limited<'n> {
+        /// `None` beyond the limit.
+        writer: Option<Writer<'n>>,
+        len_max: usize,
+    }
+
+    impl Sink for Limited<'_> {
+        fn write(&mut self, event: Event<'_>) {
+            let content_len = match event {
+                Event::String(text) => text.len(),
+                Event::Bytes(bytes) => bytes.len(),
+                _ => 0,
+            };
+            match &mut self.writer {
+                Some(writer) if writer.len() + content_len <= self.len_max => writer.write(event),
+                _ => self.writer = None,
+            }
+        }
+
+        fn is_human_readable(&self) -> bool {
+            true
+        }
+    }
+
+    let len_max = bytes_max.saturating_add(Codec::JSON_PREFIX.len());
+    let mut limited = Limited { writer: Some(Writer::new(names)), len_max };
+    value.write_to(&mut limited).is_ok() && limited.writer.is_none_or(|writer| writer.len() > len_max)
 }
 
 #[inline(never)]

@@ -229,6 +229,12 @@ impl Layout {
         Ok(out)
     }
 
+    /// Returns whether the JSON of a message has more than `bytes_max` bytes, without writing all of it.
+    pub(crate) fn exceeds_in_json(&self, message: &[u8], bytes_max: usize) -> bool {
+        self.inspect(message, |value| json::exceeds(value, self.argument_names.as_deref(), bytes_max))
+            .unwrap_or(false)
+    }
+
     fn count_fallback(&self, codec: Codec, reason: FallbackReason) {
         self.fallback_messages[usize::from(codec == Codec::Named)][reason as usize].fetch_add(1, Relaxed);
     }

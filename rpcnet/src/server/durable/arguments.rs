@@ -17,8 +17,31 @@ use crate::{
 /// The maximum size of the stored arguments. Each run reads them from the store.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Returns the arguments of a call in JSON, or an error if a later run would get other values from it.
+/// The size of a message above which its JSON is measured before it is written. Escapes and field names can multiply that size.
+const MEASURED_BYTES_MIN: usize = 32 << 10;
+
+/// Like [`to_json_of_any_size`], with the limit for a new request.
 pub(super) fn to_json(method: &MethodLayout, request: &ReceivedRequest) -> Result<String, Status> {
+    let message = &request.payload;
+
+    // In another codec, a message can omit so many defaults that only its stored form fits.
+    let bytes_min = if Codec::of_message(message) == Codec::Bincode { MEASURED_BYTES_MIN } else { BYTES_MAX };
+    if message.len() > bytes_min
+        && request.unknown_field_error().is_none()
+        && method.arguments.exceeds_in_json(message, BYTES_MAX)
+    {
+        return Err(too_large());
+    }
+
+    let json = to_json_of_any_size(method, request)?;
+    if json.len() > BYTES_MAX { Err(too_large()) } else { Ok(json) }
+}
+
+/// Returns the arguments of a call in JSON, or an error if a later run would get other values from it.
+pub(super) fn to_json_of_any_size(
+    method: &MethodLayout,
+    request: &ReceivedRequest,
+) -> Result<String, Status> {
     if let Some(refusal) = request.unknown_field_error() {
         return Err(refusal.clone());
     }
@@ -51,9 +74,8 @@ pub(super) fn to_json(method: &MethodLayout, request: &ReceivedRequest) -> Resul
     Ok(json.to_owned())
 }
 
-/// Returns an error if a new request must not store these arguments.
-pub(super) fn check_size(json: &str) -> Result<(), Status> {
-    if json.len() > BYTES_MAX { Err(too_large(json.len())) } else { Ok(()) }
+pub(super) fn is_too_large(refusal: &Status) -> bool {
+    refusal.reason() == Reason::MessageTooLarge
 }
 
 /// Returns an error if this version of the method cannot read stored arguments, or would drop one of their values.
@@ -99,9 +121,9 @@ fn changed_by_json() -> Status {
     Status::new(Reason::UndecodableArguments, Executed::No, message)
 }
 
-fn too_large(bytes: usize) -> Status {
+fn too_large() -> Status {
     let message = format!(
-        "call rejected: its arguments have {bytes} bytes in JSON, and a durable method stores at most {BYTES_MAX}; upload the \
+        "call rejected: a durable method stores at most {BYTES_MAX} bytes of arguments in JSON, and these have more; upload the \
          data first, and pass its key"
     );
     Status::new(Reason::MessageTooLarge, Executed::No, message)

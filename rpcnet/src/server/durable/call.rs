@@ -48,9 +48,12 @@ const FULL_STORE_DELAY: Duration = Duration::from_secs(3);
 struct NewCall {
     engine: Arc<Engine>,
     route: Arc<Route>,
+    method: &'static MethodLayout,
     request: ReceivedRequest,
-    /// The request to store, or the reason why this version of the method cannot.
-    stored: Result<DurableRequest, Status>,
+    /// The request to store.
+    stored: DurableRequest,
+    /// The reason why this version of the method cannot store the arguments. `stored` lacks them then.
+    refusal: Option<Status>,
     alias: Option<Box<Alias>>,
     pending: Box<PendingClaim>,
     /// Whether an earlier call may have run the request.
@@ -79,16 +82,19 @@ pub(crate) fn start(
     let is_start = route.verb(context.head().method) == Some(Verb::Start);
     engine.keyed.mark_used();
 
-    let json = arguments::to_json(method, &request);
-    request.permits.memory.grow_decoded(json.as_ref().map_or(0, String::len))?;
-    let payload = json.is_ok().then(|| request.payload.clone());
+    let (arguments, refusal) = match arguments::to_json(method, &request) {
+        Ok(json) => (json, None),
+        Err(refusal) => (String::new(), Some(refusal)),
+    };
+    request.permits.memory.grow_decoded(arguments.len())?;
+    let payload = refusal.as_ref().is_none_or(arguments::is_too_large).then(|| request.payload.clone());
 
     let action = engine.keyed.find_or_claim(route, key, &request);
     let is_attached = matches!(action, KeyedCallAction::Wait(_));
 
     let response: HandlerFuture = match action {
         KeyedCallAction::ClaimFromStore(pending) => {
-            let stored = json.map(|arguments| DurableRequest {
+            let stored = DurableRequest {
                 cluster: calls.cluster_name().to_owned(),
                 method: route.name.to_string(),
                 method_id: route.id.to_bits(),
@@ -99,7 +105,7 @@ pub(crate) fn start(
                 arguments,
                 http_key: HttpKey::id_in(&context).filter(|id| *id != key.request_id),
                 has_undo: method.descriptor.undo,
-            });
+            };
             let alias = alias_of(&engine.keyed, key, &context);
             let (engine, is_known) = (Arc::clone(&engine), context.retry().is_some());
             let starts_in = is_start.then(|| Arc::downgrade(calls));
@@ -108,8 +114,10 @@ pub(crate) fn start(
                 NewCall {
                     engine,
                     route: Arc::clone(route),
+                    method,
                     request,
                     stored,
+                    refusal,
                     alias,
                     pending,
                     is_known,
@@ -231,15 +239,14 @@ impl NewCall {
     async fn store_request(&mut self) -> Result<(HeldRequest, Origin), NoRun> {
         let context = &self.request.context;
         let is_admitted = self.request.permits.server.is_some() && !context.is_replay_only();
-        let is_storable =
-            self.stored.as_ref().is_ok_and(|stored| arguments::check_size(&stored.arguments).is_ok());
+        let is_storable = self.refusal.is_none();
 
         // Most calls are new, and need no look-up. A refusal must not hide the result of an earlier call.
         let mut adopts =
             if is_admitted && is_storable && !self.is_known { None } else { self.look_up().await? };
         loop {
             self.check_refusals(adopts.is_some()).await.map_err(NoRun::Status)?;
-            let stored = self.stored.as_ref().map_err(|refusal| NoRun::Status(refusal.clone()))?;
+            let stored = &self.stored;
 
             let flushes = self.starts_in.is_some();
             let fence = match self.engine.store().open(self.pending.claim(), stored, adopts, flushes).await {
@@ -320,9 +327,13 @@ impl NewCall {
     /// An adopted request has begun, so its arguments are stored at any size.
     async fn check_refusals(&mut self, is_adopted: bool) -> Result<(), Status> {
         let checked = async {
-            let stored = self.stored.as_ref().map_err(Status::clone)?;
-            if !is_adopted {
-                arguments::check_size(&stored.arguments)?;
+            match &self.refusal {
+                Some(refusal) if is_adopted && arguments::is_too_large(refusal) => {
+                    self.stored.arguments = arguments::to_json_of_any_size(self.method, &self.request)?;
+                    self.request.permits.memory.grow_decoded(self.stored.arguments.len())?;
+                }
+                Some(refusal) => return Err(refusal.clone()),
+                None => {}
             }
 
             confirm_admission(&self.route, &mut self.request, &self.engine.keyed.admission).await?;
