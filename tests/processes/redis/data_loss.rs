@@ -246,13 +246,17 @@ async fn settings_that_can_lose_records_must_be_accepted() {
     let primary = RedisNode::start(&format!("{DURABLE}\nrepl-diskless-sync-delay 0"));
     assert_eq!(missing(&primary, "").await, "");
 
-    let _replica =
-        RedisNode::start(&format!("replicaof {} {}", primary.address().ip(), primary.address().port()));
-    wait_until("the replica is online", || primary.has_info(&["state=online"]));
+    let (address, mut replicas) = (primary.address(), Vec::new());
+    for count in 1..=2 {
+        let replica = RedisNode::start(&format!("replicaof {} {}", address.ip(), address.port()));
+        let online = format!("port={},state=online", replica.address().port());
+        wait_until("the replica is online", || primary.has_info(&[&online]));
+        replicas.push(replica);
 
-    let text = missing(&primary, "").await;
-    assert!(text.contains("may_lose_writes=true") && text.contains("set `replicas`"), "{text}");
-    assert_eq!(missing(&primary, "&replicas=1").await, "");
+        let text = missing(&primary, &format!("&replicas={}", count - 1)).await;
+        assert!(text.contains("may_lose_writes=true") && text.contains("set `replicas`"), "{text}");
+        assert_eq!(missing(&primary, &format!("&replicas={count}")).await, "");
+    }
 
     let url = format!("{}?lossless=true&may_lose_writes=true", primary.url());
     let error = RedisStore::connect(&url, RedisSettings::default()).await.unwrap_err();

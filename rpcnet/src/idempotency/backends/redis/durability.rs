@@ -35,7 +35,7 @@ pub(super) async fn check_configuration(
             "a crash can lose writes: set `appendonly yes`, `appendfsync always` and `no-appendfsync-on-rewrite no` in Redis",
         );
     }
-    if settings.replicas == 0 && has_online_replica(&info) {
+    if settings.replicas < online_replicas(&info) {
         risks.push("a failover can lose writes: set `replicas` in the URL to the number of replicas (keyed calls and starts then fail while one is missing)");
     }
 
@@ -64,9 +64,9 @@ async fn has_other_value(primary: &mut MultiplexedConnection, name: &str, expect
 }
 
 /// A backup with `redis-cli --rdb` counts as a connected replica too, but is in another state.
-fn has_online_replica(info: &InfoDict) -> bool {
-    let mut replicas = (0..).map_while(|number| info.get::<String>(&format!("slave{number}")));
-    replicas.any(|replica| replica.contains("state=online"))
+fn online_replicas(info: &InfoDict) -> usize {
+    let replicas = (0..).map_while(|number| info.get::<String>(&format!("slave{number}")));
+    replicas.filter(|replica| replica.contains("state=online")).count()
 }
 
 /// Logs each loss of data once.
