@@ -5,6 +5,12 @@ use std::{io, time::Duration};
 /// The SQLSTATE of a write to a standby.
 pub(crate) const READ_ONLY: &str = "25006";
 
+/// The SQLSTATE of a wait for a lock that has ended without it.
+pub(crate) const LOCK_TIMEOUT: &str = "55P03";
+
+/// The SQLSTATE of a missing right.
+pub(crate) const DENIED: &str = "42501";
+
 /// An unescaped character ends the password early, so that its rest becomes the host, the port or the database.
 pub(crate) const ESCAPE_ADVICE: &str =
     "in the password, write `@` as %40, `/` as %2F, `?` as %3F, `#` as %23 and `%` as %25";
@@ -15,7 +21,7 @@ pub(crate) enum DatabaseError {
     /// The messages of PostgreSQL can contain user names, addresses and the values of rows, so only the code is shown.
     #[error("PostgreSQL {} (SQLSTATE {code})", explain_code(.code))]
     Rejected { code: String },
-    #[error("the connection to PostgreSQL failed: {0}")]
+    #[error("the connection to PostgreSQL failed: {}", explain_kind(*.0))]
     Connection(io::ErrorKind),
     #[error(
         "the TLS handshake with PostgreSQL failed: add `sslrootcert=FILE` to the URL, with the certificate of the database's authority; \
@@ -48,6 +54,12 @@ pub(crate) enum DatabaseError {
     Timeout(Duration),
     #[error("`lossless=true` is set, but {0}, or remove `lossless`")]
     NotLossless(&'static str),
+    /// Each entry is like `UPDATE on rpcnet.records`.
+    #[error("its user lacks rights in PostgreSQL: grant {}", .0.join("; "))]
+    MissingRights(Vec<String>),
+    /// Names the setting of the server, and its fix.
+    #[error("{0}")]
+    Unsuitable(String),
     #[error("PostgreSQL sent an unexpected response")]
     Protocol,
     #[error(
@@ -81,7 +93,7 @@ impl DatabaseError {
     }
 
     pub(crate) fn is_lock_timeout(&self) -> bool {
-        self.code() == Some("55P03")
+        self.code() == Some(LOCK_TIMEOUT)
     }
 }
 
@@ -121,9 +133,20 @@ fn list_hosts(errors: &[DatabaseError]) -> String {
     hosts.join("; ")
 }
 
+fn explain_kind(kind: io::ErrorKind) -> String {
+    match kind {
+        io::ErrorKind::NotFound => {
+            "its Unix socket does not exist; start PostgreSQL, or check `host` and `port` in the URL"
+                .to_owned()
+        }
+        kind => kind.to_string(),
+    }
+}
+
 /// Continues a sentence that starts with "PostgreSQL". The codes are in appendix A of its manual.
 fn explain_code(code: &str) -> &'static str {
     match code {
+        "22P05" => "cannot store a character: use a database with the encoding UTF8",
         READ_ONLY => "is read-only: connect to the primary",
         "25P02" => "aborted the transaction, because one of its statements had failed",
         "25P03" => "ended a transaction that was idle for too long",
@@ -134,13 +157,13 @@ fn explain_code(code: &str) -> &'static str {
         }
         "40001" => "could not serialize the transaction: retry it",
         "40P01" => "detected a deadlock: retry the transaction",
-        "42501" => {
-            "denied a permission: let an administrator create the schema `rpcnet`, or `rpcnet_NAMESPACE`, and grant the right to write \
-             its tables; if it belongs to another application, use another `namespace`"
+        DENIED => {
+            "denied a permission: let an administrator create the schema `rpcnet`, or `rpcnet_NAMESPACE`, and grant the rights to write \
+             its tables and to execute its functions; if it belongs to another application, use another `namespace`"
         }
         "53100" => "has a full disk",
         "53300" => "has too many connections",
-        "55P03" => "timed out while it waited for a lock",
+        LOCK_TIMEOUT => "timed out while it waited for a lock, such as that of an uncommitted statement",
         "57014" => "cancelled the statement",
         "57P01" | "57P02" | "57P03" => "is shutting down or starting",
         "RN001" => "has another request store than at the start: restart this process",

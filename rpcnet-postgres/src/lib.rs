@@ -30,7 +30,7 @@
 //! [`PostgresLeases`] grants the leases that run a job on one node at a time, and [`fence`] refuses the writes of a former holder.
 //!
 //! All tables are in the schema `rpcnet`, unless the store or the leases have a [namespace](PostgresSettings::namespace). The
-//! crate needs PostgreSQL 13 or later, and is tested with version 15.
+//! crate needs PostgreSQL 13 or later.
 
 // The logic of `store` and of `lease` is in the functions of their `v1.sql`, which `schema` installs. Both send their statements through
 // `connections`.
@@ -38,6 +38,7 @@
 mod connections;
 mod error;
 mod lease;
+mod requirements;
 mod schema;
 mod sql;
 mod store;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rpcnet::workspace::namespace_name;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
-use crate::{connections::Connections, error::DatabaseError};
+use crate::{connections::Connections, error::DatabaseError, requirements, sql::limit_lock_waits};
 
 /// Other processes can be creating the schema at the same time.
 pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +28,11 @@ pub(crate) struct Schema {
     pub(crate) part: &'static str,
     /// The SQL statements of each version, starting with version 1. Never change a released one: append another.
     pub(crate) steps: &'static [&'static str],
+    /// The tables of the part, each with the rights that its statements need.
+    pub(crate) rights: &'static [(&'static str, &'static str)],
 }
+
+pub(crate) const READ_AND_WRITE: &str = "SELECT, INSERT, UPDATE, DELETE";
 
 impl Schema {
     /// Returns one SQL statement that applies the missing steps. It is atomic, and can run repeatedly.
@@ -61,18 +65,22 @@ END IF;
         script.replace("rpcnet.", &format!("{schema}.")) + "END $rpcnet$;\n"
     }
 
-    /// Applies the missing steps. If none is missing, the user of the connection needs no right to create tables.
+    /// Checks the server and the rights, and applies the missing steps. If none is missing, the user of the connection needs no right to
+    /// create tables.
     pub(crate) async fn install(
         &self,
         connection: &mut PgConnection,
         schema: &str,
     ) -> Result<(), DatabaseError> {
         let supported = self.steps.len() as i32;
+        requirements::check_server(connection).await?;
+        requirements::check_rights(connection, self, schema).await?;
 
         if self.installed_version(connection, schema).await? < supported {
             // At a stricter level, the script would not see the work of the process for which it has waited.
             let mut transaction = connection.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
-            transaction.execute(AssertSqlSafe(self.script(schema))).await?;
+            let script = format!("SELECT {}; {}", limit_lock_waits(INSTALL_TIMEOUT), self.script(schema));
+            transaction.execute(AssertSqlSafe(script)).await?;
             transaction.commit().await?;
         }
 
@@ -93,6 +101,9 @@ END IF;
     ) -> Result<(), DatabaseError> {
         let supported = self.steps.len() as i32;
         let read_version = self.version_sql(schema);
+
+        let rights = connections.run(&requirements::missing_rights_sql(self, schema), timeout).await?;
+        requirements::check_rights_in(&rights, self, schema)?;
 
         let mut found: i32 = connections.run(&read_version, timeout).await?.try_get(0)?;
         if found < supported {
@@ -152,9 +163,9 @@ mod tests {
     use crate::test_server::TestPostgres;
 
     const CREATE: &str = "CREATE TABLE rpcnet.orders (id bigint);";
-    const FIRST: Schema = Schema { part: "orders", steps: &[CREATE] };
+    const FIRST: Schema = Schema { part: "orders", steps: &[CREATE], rights: &[] };
     const SECOND: Schema =
-        Schema { part: "orders", steps: &[CREATE, "ALTER TABLE rpcnet.orders ADD note text;"] };
+        Schema { part: "orders", steps: &[CREATE, "ALTER TABLE rpcnet.orders ADD note text;"], rights: &[] };
 
     async fn install(schema: &Schema, url: &str) -> Result<(), DatabaseError> {
         schema.install(&mut PgConnection::connect(url).await?, DEFAULT_SCHEMA).await

@@ -1,6 +1,8 @@
 //! Writes values as SQL. A transaction that is sent as one message cannot have parameters.
+//!
+//! A list is one literal, because `pg_stat_statements` would get an entry for each length.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 use data_encoding::HEXLOWER;
 
@@ -12,14 +14,40 @@ pub(crate) fn uuid(bits: u128) -> String {
     format!("'{bits:032x}'")
 }
 
+/// Returns a literal of the type `uuid[]`.
+pub(crate) fn uuids(ids: impl IntoIterator<Item = u128>) -> String {
+    array(ids.into_iter().map(|bits| format!("{bits:032x}")), "uuid")
+}
+
+/// Returns a literal of an array. The elements must not contain the text of a user.
+pub(crate) fn array(elements: impl IntoIterator<Item = impl Display>, element_type: &str) -> String {
+    let elements = Vec::from_iter(elements.into_iter().map(|element| element.to_string()));
+    format!("$${{{}}}$$::{element_type}[]", elements.join(","))
+}
+
+/// Returns an element of an [`array`] of a composite type. An empty field is NULL.
+pub(crate) fn row(fields: &[String]) -> String {
+    format!("\"({})\"", fields.join(","))
+}
+
+/// Returns a field of a [`row`]. The array and the row each double the backslash.
+pub(crate) fn bytea_field(bytes: &[u8]) -> String {
+    format!(r"\\\\x{}", HEXLOWER.encode(bytes))
+}
+
 /// Returns a literal of the type `interval`.
+pub(crate) fn interval(duration: Duration) -> String {
+    format!("'{}'", interval_field(duration))
+}
+
+/// Returns a field of a [`row`].
 ///
 /// Before PostgreSQL 15, each of its numbers must fit into 31 bits. It has no days, whose length depends on the time zone.
-pub(crate) fn interval(duration: Duration) -> String {
+pub(crate) fn interval_field(duration: Duration) -> String {
     let micros = duration.as_nanos().div_ceil(1_000);
     let seconds = micros / 1_000_000;
 
-    format!("'{} hours {} seconds {} microseconds'", seconds / 3_600, seconds % 3_600, micros % 1_000_000)
+    format!("{} hours {} seconds {} microseconds", seconds / 3_600, seconds % 3_600, micros % 1_000_000)
 }
 
 /// Returns a literal of the type `bytea`. With the prefix `E`, no setting of the server changes the meaning of its backslashes.
@@ -50,6 +78,11 @@ pub(crate) fn timestamp(micros: i64) -> String {
         "(timestamptz 'epoch' + {} * interval '1 microsecond')",
         micros.clamp(0, 1 << f64::MANTISSA_DIGITS)
     )
+}
+
+/// Returns the expression that limits each further wait for a lock in its transaction.
+pub(crate) fn limit_lock_waits(timeout: Duration) -> String {
+    format!("set_config('lock_timeout', '{}', true)", timeout.as_millis().max(1))
 }
 
 /// Returns the expression for the microseconds of an `interval`, or for the Unix microseconds of a `timestamptz`.

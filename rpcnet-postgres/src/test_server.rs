@@ -214,8 +214,13 @@ impl TestPostgres {
 
         let mut command = self.command("postgres");
         command.arg("-k").arg(self.folder.path()).stdout(Stdio::null()).stderr(log);
-        let defaults =
-            ["listen_addresses=", "fsync=off", "shared_buffers=32MB", "dynamic_shared_memory_type=mmap"];
+        let defaults = [
+            "listen_addresses=",
+            "fsync=off",
+            "shared_buffers=32MB",
+            "dynamic_shared_memory_type=mmap",
+            "password_encryption=scram-sha-256",
+        ];
         for setting in defaults.into_iter().chain(self.settings.iter().map(String::as_str)) {
             command.args(["-c", setting]);
         }
@@ -272,6 +277,10 @@ impl Drop for TestPostgres {
 
 /// Returns the folder of the server's programs. Debian does not put them on the `PATH`.
 fn find_programs() -> Option<PathBuf> {
+    if let Some(folder) = env::var_os("RPCNET_TEST_POSTGRES") {
+        return Some(folder.into());
+    }
+
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let debian = versions.map(|version| version.path().join("bin"));
     let path = env::var_os("PATH").unwrap_or_default();

@@ -32,7 +32,7 @@ pub(crate) use self::{
 };
 use crate::{
     error::{DatabaseError, within},
-    sql::random_bigint,
+    sql::{limit_lock_waits, random_bigint},
 };
 
 /// A connection that was unused for longer is replaced, because firewalls drop idle connections silently.
@@ -202,10 +202,11 @@ impl Connections {
         let mut connection = slot.connection.take().ok_or(DatabaseError::NoConnection)?;
 
         // The functions rely on a new snapshot per statement, whatever the default of the database is. The lock shows to other
-        // connections that the transaction has not ended, also through a pooler.
-        let lock = random_bigint();
+        // connections that the transaction has not ended, also through a pooler. A wait for another lock would outlast the timeout, and keep
+        // the slot.
+        let (lock, limit) = (random_bigint(), limit_lock_waits(timeout));
         let sql = format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT 1 FROM pg_advisory_xact_lock_shared({lock}); {statements}"
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT {limit} FROM pg_advisory_xact_lock_shared({lock}); {statements}"
         );
 
         // Reads to the end, because the row arrives before the commit.

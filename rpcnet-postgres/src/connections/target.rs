@@ -122,9 +122,16 @@ async fn check_for_pool<E: Into<DatabaseError>>(
     within(timeout, check).await.map_err(|error| io::Error::other(error).into())
 }
 
-async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
+async fn open(options: &PgConnectOptions) -> Result<PgConnection, DatabaseError> {
+    use io::ErrorKind::{IsADirectory, NotFound, PermissionDenied};
+
     // The log of slow statements would contain responses.
-    renewed(options).disable_statement_logging().connect().await
+    match renewed(options).disable_statement_logging().connect().await.map_err(DatabaseError::from) {
+        Err(error @ DatabaseError::Connection(NotFound | PermissionDenied | IsADirectory)) => {
+            tls::check_files(options).and(Err(error))
+        }
+        result => result,
+    }
 }
 
 /// Returns the options for new connections.

@@ -1,6 +1,6 @@
 //! Selects how a connection verifies its server. Unlike libpq, sqlx ignores the root file unless `sslmode` starts with `verify-`.
 
-use std::{env, fs::File, net::IpAddr};
+use std::{env, fs, net::IpAddr};
 
 use rpcnet::workspace::StoreUrl;
 use sqlx::{
@@ -94,15 +94,31 @@ pub(super) fn select_mode(
         (Some(Roots::System), _) => Err(invalid(
             "with `sslrootcert=system` and a weak `sslmode`, another server can pose as the database: set `sslmode=verify-full`",
         )),
-        (Some(Roots::File(path)), PgSslMode::VerifyCa | PgSslMode::VerifyFull) => match File::open(path) {
-            Ok(_) => Ok(options),
-            Err(error) => Err(invalid(&format!(
-                "the file of `sslrootcert` or PGSSLROOTCERT cannot be read ({}): correct its path",
-                error.kind()
-            ))),
-        },
+        (Some(Roots::File(_)), PgSslMode::VerifyCa | PgSslMode::VerifyFull) => {
+            check_file(&options, "sslrootcert").map(|()| options)
+        }
         _ => Ok(options),
     }
+}
+
+/// Returns an error if a connection cannot read one of its files. The error of sqlx does not show which one.
+pub(super) fn check_files(options: &PgConnectOptions) -> Result<(), DatabaseError> {
+    let names: &[_] = match options.get_ssl_mode() {
+        PgSslMode::Disable | PgSslMode::Allow => &[],
+        PgSslMode::Prefer | PgSslMode::Require => &["sslcert", "sslkey"],
+        PgSslMode::VerifyCa | PgSslMode::VerifyFull => &["sslrootcert", "sslcert", "sslkey"],
+    };
+    names.iter().try_for_each(|name| check_file(options, name))
+}
+
+fn check_file(options: &PgConnectOptions, name: &str) -> Result<(), DatabaseError> {
+    let value = parameter(options, name).unwrap_or_default();
+    let Some(path) = value.strip_prefix("file: ") else { return Ok(()) };
+
+    fs::read(path).map(drop).map_err(|error| {
+        let (variable, kind) = (name.to_uppercase(), error.kind());
+        invalid(&format!("the file of `{name}` or PG{variable} cannot be read ({kind}): correct its path"))
+    })
 }
 
 /// Returns the options of the application's pool, with the root file in effect for `require`.

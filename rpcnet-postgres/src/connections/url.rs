@@ -32,6 +32,42 @@ const PARAMETERS: [&str; 19] = [
     "user",
 ];
 
+/// The parameters of libpq that sqlx lacks, each with the values that need no action. `None` stands for all: the store has its own
+/// timeouts, replaces silent connections, and always connects to the primary.
+const LIBPQ_PARAMETERS: [(&str, Option<&[&str]>); 31] = [
+    ("client_encoding", None),
+    ("connect_timeout", None),
+    ("fallback_application_name", None),
+    ("gssdelegation", None),
+    ("gsslib", None),
+    ("keepalives", None),
+    ("keepalives_count", None),
+    ("keepalives_idle", None),
+    ("keepalives_interval", None),
+    ("krbsrvname", None),
+    ("load_balance_hosts", None),
+    ("sslcompression", None),
+    ("sslsni", None),
+    ("target_session_attrs", None),
+    ("tcp_user_timeout", None),
+    ("channel_binding", Some(&["disable", "prefer"])),
+    ("gssencmode", Some(&["disable", "prefer"])),
+    ("ssl_min_protocol_version", Some(&["TLSv1", "TLSv1.1", "TLSv1.2"])),
+    ("sslcertmode", Some(&["allow"])),
+    ("sslnegotiation", Some(&["postgres", "direct"])),
+    ("passfile", Some(&[])),
+    ("replication", Some(&[])),
+    ("require_auth", Some(&[])),
+    ("requirepeer", Some(&[])),
+    ("requiressl", Some(&[])),
+    ("service", Some(&[])),
+    ("ssl", Some(&[])),
+    ("ssl_max_protocol_version", Some(&[])),
+    ("sslcrl", Some(&[])),
+    ("sslcrldir", Some(&[])),
+    ("sslpassword", Some(&[])),
+];
+
 /// Returns the connection settings for each host of a URL.
 pub(super) fn parse(
     mut url: StoreUrl<'_>,
@@ -46,15 +82,24 @@ pub(super) fn parse(
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |index| index + 1));
     let listed_hosts = take_host_list(&mut url)?;
-    // The store always connects to the primary.
-    url.take("target_session_attrs");
+    take_libpq_parameters(&mut url)?;
 
     let has_password = login.split_once(':').is_some_and(|(_, password)| password != "@")
         || url.parameters().any(|(name, _)| name == "password")
         || std::env::var("PGPASSWORD").is_ok();
 
-    let parse_host = |host: &str| {
-        parse_with_driver(&format!("{scheme}://{login}{}{path}", host.trim()), &url, has_password)
+    let parse_host = |host: &str| match host.trim() {
+        // A URL with a login or a port needs a host for sqlx, but not for libpq.
+        port if (port.is_empty() || port.starts_with(':')) && !login.contains('#') => {
+            let host = if url.get("hostaddr").is_some() { "localhost" } else { "" };
+            parse_with_driver(
+                &format!("{scheme}://{host}{path}"),
+                &as_parameters(login, port),
+                &url,
+                has_password,
+            )
+        }
+        host => parse_with_driver(&format!("{scheme}://{login}{host}{path}"), "", &url, has_password),
     };
     let hosts = listed_hosts.as_deref().unwrap_or(hosts);
     let options: Vec<_> = hosts.split(',').map(parse_host).collect::<Result<_, DatabaseError>>()?;
@@ -64,13 +109,49 @@ pub(super) fn parse(
     options.into_iter().map(|options| tls::select_mode(options, stated, default)).collect()
 }
 
+/// Removes the parameters that only libpq reads. Returns an error if one asks for a protection or a login that the driver lacks.
+fn take_libpq_parameters(url: &mut StoreUrl<'_>) -> Result<(), DatabaseError> {
+    for (name, harmless_values) in LIBPQ_PARAMETERS {
+        // An error for an unknown parameter lists the names that were taken.
+        let Some(value) = url.get(name).and_then(|_| url.take(name)) else { continue };
+        if harmless_values.is_none_or(|values| values.contains(&&*value)) {
+            continue;
+        }
+
+        let substitute = match name {
+            "channel_binding" | "gssencmode" | "requiressl" | "ssl" => ", and set `sslmode=verify-full`",
+            "passfile" => ", and set PGPASSFILE",
+            "service" => ", and put the settings of that service into the URL",
+            "sslpassword" => ", and use a key without a password",
+            _ => "",
+        };
+        return Err(DatabaseError::Url(format!(
+            "the driver does not support the parameter `{name}` of the URL: remove it{substitute}"
+        )));
+    }
+    Ok(())
+}
+
+/// Converts `user:password@` and `:port` to parameters, each with a trailing `&`.
+fn as_parameters(login: &str, port: &str) -> String {
+    let login = login.strip_suffix('@').unwrap_or(login);
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+
+    [("user", user), ("password", password), ("port", port.strip_prefix(':').unwrap_or(port))]
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{name}={}&", value.replace('+', "%2B").replace('&', "%26")))
+        .collect()
+}
+
 fn is_read_by_driver(name: &str) -> bool {
     PARAMETERS.contains(&name) || name.starts_with("options[")
 }
 
-/// Passes the URL of one host to sqlx, without the input that sqlx would log.
+/// Passes the URL of one host to sqlx, without the input that sqlx would log. `login` precedes its parameters.
 fn parse_with_driver(
     base: &str,
+    login: &str,
     url: &StoreUrl<'_>,
     has_password: bool,
 ) -> Result<PgConnectOptions, DatabaseError> {
@@ -80,7 +161,7 @@ fn parse_with_driver(
     let base = base.split('#').next().unwrap_or(base);
 
     // With an empty password, sqlx does not read the password file.
-    let parse = |query: &str| format!("{base}?{query}").parse::<PgConnectOptions>();
+    let parse = |query: &str| format!("{base}?{login}{query}").parse::<PgConnectOptions>();
     let parse_without_password = |query: &str| parse(&format!("{query}&password="));
 
     if parse_without_password("").is_err() {
@@ -122,9 +203,9 @@ fn take_host_list(url: &mut StoreUrl<'_>) -> Result<Option<String>, DatabaseErro
         return Err(DatabaseError::Url("give `port` one value, or one for each `host`".to_owned()));
     }
 
-    let address = |(host, port): (&str, &&str)| match host.contains(':') {
+    let address = |(host, port): (&str, &&str)| match host.contains(':') && !host.starts_with('/') {
         true => format!("[{host}]:{port}"),
-        false => format!("{}:{port}", host.replace('/', "%2F")),
+        false => format!("{}:{port}", host.replace('/', "%2F").replace(':', "%3A")),
     };
     Ok(Some(hosts.split(',').zip(ports.iter().cycle()).map(address).collect::<Vec<_>>().join(",")))
 }
@@ -170,6 +251,29 @@ mod tests {
             let url = format!("postgres://shop:a@db/orders?{}={value}", name.replace("NAME", "search_path"));
             parse(StoreUrl::new(&url)).expect(name);
         }
+    }
+
+    #[test]
+    fn a_url_without_a_host_keeps_its_login_and_port() {
+        let socket = "/cloudsql/shop:europe-west1:db";
+
+        for (rest, port) in [
+            ("app:a+b&c%40@/orders?", 5432),
+            ("app:a+b&c%40@:7/orders?", 7),
+            (":7?user=app&dbname=orders&", 7),
+        ] {
+            let hosts = parse(StoreUrl::new(&format!("postgresql://{rest}host={socket}"))).unwrap();
+            let [host] = &hosts[..] else { panic!("{rest}") };
+
+            assert_eq!(
+                (host.get_username(), host.get_database(), host.get_port()),
+                ("app", Some("orders"), port)
+            );
+            assert_eq!(host.get_socket().unwrap().to_str(), Some(socket));
+        }
+
+        let hosts = parse(StoreUrl::new(&format!("postgresql://app@/orders?host={socket},::1"))).unwrap();
+        assert_eq!((hosts[0].get_socket().unwrap().to_str(), hosts[1].get_host()), (Some(socket), "[::1]"));
     }
 
     #[test]

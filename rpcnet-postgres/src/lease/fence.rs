@@ -1,9 +1,9 @@
 //! Rejects the transactions of an earlier holder of a lease.
 
 use rpcnet_cluster::lease::Lease;
-use sqlx::{AssertSqlSafe, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Executor, Postgres, Transaction};
 
-use crate::schema::schema_name;
+use crate::{schema::schema_name, sql};
 
 /// The SQLSTATE with which `rpcnet.fence` rejects a token.
 const STALE_TOKEN: &str = "RN001";
@@ -27,9 +27,9 @@ pub async fn fence(transaction: &mut Transaction<'_, Postgres>, lease: &Lease) -
     let schema =
         schema_name(lease.namespace()).map_err(|problem| sqlx::Error::Configuration(problem.into()))?;
 
-    let statement = AssertSqlSafe(format!("SELECT {schema}.fence($1, $2)"));
-    let query = sqlx::query(statement).bind(name).bind(token.cast_signed());
-    match query.execute(&mut **transaction).await {
+    // Without a prepared statement, which PgBouncer does not always support.
+    let statement = format!("SELECT {schema}.fence({}, {})", sql::text(name), sql::bigint(token));
+    match transaction.execute(AssertSqlSafe(statement)).await {
         Ok(_) => Ok(()),
         Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(STALE_TOKEN) => {
             Err(FenceError::Stale { name: name.to_owned(), token })

@@ -16,7 +16,11 @@ use crate::{
     sql,
 };
 
-const SCHEMA: Schema = Schema { part: "leases", steps: &[include_str!("v1.sql")] };
+const SCHEMA: Schema = Schema {
+    part: "leases",
+    steps: &[include_str!("v1.sql")],
+    rights: &[("leases", "SELECT, INSERT, UPDATE")],
+};
 
 /// The statements are short, so few connections serve many leases.
 const CONNECTIONS_MAX: usize = 3;

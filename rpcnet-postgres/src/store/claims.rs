@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use rpcnet::store::{Claim, RecordId};
+use rpcnet::{
+    prelude::Uuid,
+    store::{Claim, RecordId},
+};
 use sqlx::postgres::PgRow;
 use tokio::time::{Instant, timeout_at};
 
@@ -10,7 +13,7 @@ use super::{PostgresSettings, database::Database, group_commit::GroupCommit};
 use crate::{
     connections::last_row,
     error::DatabaseError,
-    sql::{NOW_MICROS, interval, uuid},
+    sql::{NOW_MICROS, array, interval, random_bigint, uuid, uuids},
 };
 
 pub(super) struct Claims {
@@ -112,6 +115,29 @@ impl Claims {
         alone.unwrap_or(Err(DatabaseError::Timeout(*timeout))).and_then(last_row)
     }
 
+    /// Runs each function of a keyed call, in a transaction that leaves no row and does not wait for a standby.
+    pub(super) async fn rehearse(&self) -> Result<(), DatabaseError> {
+        let claims = [(); 2].map(|()| ClaimArguments {
+            record: RecordId::from_bits(Uuid::new_v4().as_u128()),
+            fingerprints: [0; 2],
+            token: random_bigint(),
+            takes_over: false,
+            permits_rerun: false,
+        });
+        let (schema, lease) = (&self.database.schema, interval(self.settings.lease));
+        let ids = uuids(claims.map(|claim| claim.record.to_bits()));
+
+        let statements = format!(
+            "SET LOCAL synchronous_commit = off; {}; \
+             SELECT {schema}.renew(id, fence, {lease}), {schema}.is_committed(id, fence), {schema}.finish(id, fence, 'unknown', NULL), \
+                 {schema}.complete(id, fence, NULL) FROM {schema}.records WHERE id = ANY ({ids}); \
+             DELETE FROM {schema}.renewals WHERE id = ANY ({ids}); DELETE FROM {schema}.records WHERE id = ANY ({ids}); \
+             SELECT {schema}.expire(0)",
+            self.query(&claims, "false"),
+        );
+        self.database.run(&statements).await.map(drop)
+    }
+
     /// Returns the query that has one row per claim.
     fn query(&self, claims: &[ClaimArguments], has_failed_over: &str) -> String {
         let schema = &self.database.schema;
@@ -124,11 +150,16 @@ impl Claims {
             call(&only.to_sql())
         } else {
             const COLUMNS: &str = "id, fingerprint, value_fingerprint, token, takes_over";
-            let rows: Vec<_> =
-                (0..).zip(claims).map(|(number, claim)| format!("({number}, {})", claim.to_sql())).collect();
+            let columns = [
+                uuids(claims.iter().map(|claim| claim.record.to_bits())),
+                uuids(claims.iter().map(|claim| claim.fingerprints[0])),
+                uuids(claims.iter().map(|claim| claim.fingerprints[1])),
+                array(claims.iter().map(|claim| claim.token), "bigint"),
+                array(claims.iter().map(|claim| claim.takes_over), "boolean"),
+            ];
             format!(
-                "(VALUES {}) AS batch (number, {COLUMNS}), {} ORDER BY number",
-                rows.join(", "),
+                "unnest({}) WITH ORDINALITY AS batch ({COLUMNS}, number), {} ORDER BY number",
+                columns.join(", "),
                 call(COLUMNS)
             )
         };

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use rpcnet::store::{ClaimedRecord, RequestOutcome, StoreError, StoredResponse};
-use sqlx::{AssertSqlSafe, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Executor, Postgres, Row, Transaction};
 use tokio::time::{Instant, sleep};
 
 use super::records::Records;
-use crate::error::{DatabaseError, within};
+use crate::{
+    error::{DatabaseError, within},
+    sql::{bigint, bytea, limit_lock_waits, uuid},
+};
 
 /// The pause between two attempts to learn the result of a commit.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,17 +79,23 @@ async fn complete_and_commit(
     response: &StoredResponse,
 ) -> Result<(), Failure> {
     let settings = &records.settings;
-    let complete = format!("SELECT {}.complete($1::uuid, $2, $3, $4)", records.database.schema);
     let bytes =
         if claimed.is_durable() { Some(response.to_bytes()) } else { records.bytes_to_store(response) };
-    let complete = sqlx::query_scalar(AssertSqlSafe(complete))
-        .bind(format!("{:032x}", claimed.record.to_bits()))
-        .bind(claimed.fence.cast_signed())
-        .bind(bytes)
-        .bind(settings.lease.as_millis() as i32);
+
+    // Without a prepared statement, which PgBouncer does not always support.
+    let statement = format!(
+        "SELECT {}.complete({}, {}, {}, {}) FROM {}",
+        records.database.schema,
+        uuid(claimed.record.to_bits()),
+        bigint(claimed.fence),
+        bytea(bytes.as_deref()),
+        settings.lease.as_millis(),
+        limit_lock_waits(settings.timeout),
+    );
+    let complete = async { transaction.fetch_one(AssertSqlSafe(statement)).await?.try_get(0) };
 
     // This also fails if an earlier statement has failed. `COMMIT` would then roll back without an error.
-    match within(settings.timeout, complete.fetch_one(&mut *transaction)).await {
+    match within(settings.timeout, complete).await {
         Ok(true) => within(settings.timeout, transaction.commit()).await.map_err(Failure::AtCommit),
         Ok(false) => Err(Failure::BeforeCommit(None)),
         Err(error) => Err(Failure::BeforeCommit(Some(error))),

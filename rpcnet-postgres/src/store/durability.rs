@@ -6,12 +6,16 @@ use sqlx::Row;
 use super::{PostgresSettings, database::Database};
 use crate::error::DatabaseError;
 
-const DELAYS_WRITES: &str =
-    "SELECT current_setting('fsync') = 'off' OR current_setting('synchronous_commit') = 'off'";
+/// Neon turns `fsync` off, and never restarts from its local disk. A commit waits for its storage, which is the standby `walproposer`.
+const DELAYS_WRITES: &str = "\
+    SELECT current_setting('synchronous_commit') = 'off' OR current_setting('fsync') = 'off' \
+        AND (current_setting('synchronous_standby_names') <> 'walproposer' OR current_setting('synchronous_commit') = 'local')";
+
+const IGNORES_STANDBYS: &str = "SELECT current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') = 'local'";
 
 /// Each user sees the rows of `pg_stat_replication`, but not their states. Backups and logical subscribers have rows too.
-const HAS_ASYNCHRONOUS_STANDBY: &str = "\
-    SELECT (current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') = 'local') AND EXISTS ( \
+const HAS_ONLY_ASYNCHRONOUS_STANDBYS: &str = "\
+    SELECT current_setting('synchronous_standby_names') = '' AND EXISTS ( \
         SELECT FROM pg_stat_replication r WHERE application_name NOT IN ('pg_basebackup', 'pg_receivewal') \
         AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = r.pid AND slot_type = 'logical'))";
 
@@ -34,12 +38,19 @@ pub(super) async fn check_configuration(
             "a crash can lose writes: turn on `fsync` and `synchronous_commit`",
         ));
     }
-    match database.run(HAS_ASYNCHRONOUS_STANDBY).await {
-        Ok(row) if row.try_get(0)? => Err(DatabaseError::NotLossless(
-            "a failover can lose writes: name the standbys in `synchronous_standby_names` and set `synchronous_commit` to `on`",
-        )),
-        // A hosted service can lack these views, or deny them.
-        Err(error) if error.code().is_none() => Err(error),
-        _ => Ok(None),
+    if database.run(IGNORES_STANDBYS).await?.try_get(0)? {
+        return Err(DatabaseError::NotLossless(
+            "a failover can lose writes, because no commit waits for `synchronous_standby_names`: set `synchronous_commit` to `on`",
+        ));
     }
+
+    // This can be a read replica of a service that fails over to a copy of its disk. Such a service can also deny these views.
+    if database.run(HAS_ONLY_ASYNCHRONOUS_STANDBYS).await.is_ok_and(|row| matches!(row.try_get(0), Ok(true)))
+    {
+        tracing::warn!(
+            "`lossless=true` is set, and PostgreSQL has an asynchronous standby: if a failover can promote it, name it in \
+             `synchronous_standby_names`, or remove `lossless`"
+        );
+    }
+    Ok(None)
 }

@@ -45,19 +45,18 @@ impl FunctionCalls {
         may_have_run: &mut bool,
     ) -> Result<String, DatabaseError> {
         let Database { connections, schema, timeout } = &self.database;
-        let setup = self.setup;
+        let (setup, statement) = (self.setup, format!("SELECT {schema}.{call}::text"));
 
         if call.len() <= CALL_BYTES_MAX {
-            let to_sql = move |rows: &[String]| format!("{setup} VALUES {}", rows.join(", "));
-            if let Some(row) =
-                self.batches.run(record, format!("({schema}.{call}::text)"), to_sql, may_have_run).await?
-            {
+            // In one statement, each mix of functions would be an entry of `pg_stat_statements`.
+            let to_sql = move |statements: &[String]| format!("{setup} {}", statements.join("; "));
+            if let Some(row) = self.batches.run(record, statement.clone(), to_sql, may_have_run).await? {
                 return Ok(row.try_get(0)?);
             }
         }
 
         let timeout = *timeout * (1 + call.len() / BYTES_PER_TIMEOUT) as u32;
-        let statements = format!("{setup} SELECT {schema}.{call}::text");
+        let statements = format!("{setup} {statement}");
         Ok(last_row(connections.run_tracked(&statements, timeout, may_have_run).await?)?.try_get(0)?)
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::database::Database;
 use crate::{
     error::DatabaseError,
-    sql::{random_bigint, uuid},
+    sql::{array, random_bigint, uuids},
 };
 
 /// Later ones are not remembered. In an outage, only the first claims are sent.
@@ -49,11 +49,9 @@ impl LostClaims {
         let may_arrive_later = database.connections.has_overdue();
         let started_at = Instant::now();
 
-        let ids: Vec<_> = claims.iter().map(|claim| uuid(claim.record.to_bits())).collect();
-        let tokens: Vec<_> = claims.iter().map(|claim| claim.token).collect();
-        database
-            .call(&format!("release(ARRAY[{}]::uuid[], ARRAY{tokens:?}::bigint[])", ids.join(", ")))
-            .await?;
+        let ids = uuids(claims.iter().map(|claim| claim.record.to_bits()));
+        let tokens = array(claims.iter().map(|claim| claim.token), "bigint");
+        database.call(&format!("release({ids}, {tokens})")).await?;
 
         self.0.lock().retain(|claim| {
             may_arrive_later || !is_selected(claim) || started_at < claim.lost_at + RELEASE_PERIOD

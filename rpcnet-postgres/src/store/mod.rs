@@ -132,7 +132,7 @@ impl PostgresStore {
     /// # Errors
     ///
     /// Returns [`StoreError::Open`] if the URL or a setting is invalid, if the connection or the login fails, if the schema cannot be
-    /// created or has a newer version, or if the server or the user can only read.
+    /// created or has a newer version, if the server can only read, or if the user lacks a right.
     pub async fn connect(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
         Self::open_url(url, settings, TlsDefault::of_process()).await
     }
@@ -169,7 +169,8 @@ impl PostgresStore {
 
     /// Returns the SQL that creates or upgrades the tables, for your migration tool. It is one statement, and can run repeatedly.
     ///
-    /// After it has run, the store needs only `USAGE` on the schema `rpcnet`, and `SELECT`, `INSERT`, `UPDATE` and `DELETE` on its tables.
+    /// After it has run, the store needs only `USAGE` on the schema `rpcnet`, `EXECUTE` on its functions, and `SELECT`, `INSERT`, `UPDATE`
+    /// and `DELETE` on its tables.
     pub fn schema() -> String {
         SCHEMA.script(DEFAULT_SCHEMA)
     }

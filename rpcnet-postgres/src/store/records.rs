@@ -23,11 +23,16 @@ use super::{
 use crate::{
     connections::{Connections, Target, check_writable},
     error::{DatabaseError, within},
-    schema::{INSTALL_TIMEOUT, Schema},
+    requirements::check_bytea_output,
+    schema::{INSTALL_TIMEOUT, READ_AND_WRITE, Schema},
     sql::{bytea, uuid},
 };
 
-pub(super) const SCHEMA: Schema = Schema { part: "records", steps: &[include_str!("v1.sql")] };
+pub(super) const SCHEMA: Schema = Schema {
+    part: "records",
+    steps: &[include_str!("v1.sql")],
+    rights: &[("record_store", "SELECT, UPDATE"), ("records", READ_AND_WRITE), ("renewals", READ_AND_WRITE)],
+};
 
 /// The time between two claims of a request that is running in another process.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,6 +63,7 @@ impl Records {
         let timeout = settings.timeout;
         let mut connection = target.connect(timeout).await?;
         within(timeout, check_writable(&mut connection)).await?;
+        within(timeout, check_bytea_output(&mut connection)).await?;
         within(INSTALL_TIMEOUT, SCHEMA.install(&mut connection, &schema)).await?;
 
         let query = format!("SELECT uuid_send(secret) FROM {schema}.record_store");
@@ -74,7 +80,7 @@ impl Records {
             secret,
             claims: Claims::new(database.clone(), settings, secret),
             renewals: Renewals::start(database.clone(), settings.lease),
-            requests: Requests::new(database.clone()),
+            requests: Requests::new(database.clone(), settings.connections),
             flushed: FunctionCalls::flushed(database.clone()),
             unaccepted_losses,
             timeline: None,
@@ -82,8 +88,7 @@ impl Records {
             lost_claims: LostClaims::default(),
         };
 
-        // First without the timeline, whose warning would mislead a user that can only read.
-        records.check_health().await?;
+        records.claims.rehearse().await?;
         records.timeline = Timeline::open(&records.database).await?;
         records.check_health().await?;
 
@@ -276,7 +281,8 @@ impl Records {
     /// Releases lost claims, and removes the records whose window has passed.
     pub(super) async fn clean_up(&self) -> Result<(), DatabaseError> {
         loop {
-            self.lost_claims.release(&self.database, None).await?;
+            // A lock on one of these must not stop the expiry.
+            let released = self.lost_claims.release(&self.database, None).await;
 
             // A user that can track the timeline may write the table `versions`.
             let row = match self.timeline {
@@ -285,7 +291,7 @@ impl Records {
             };
             let has_due_entries = earlier::clean_up_journals(&self.database).await?;
             if row.try_get::<i32, _>(0)? < EXPIRY_BATCH && !has_due_entries {
-                return Ok(());
+                return released;
             }
         }
     }

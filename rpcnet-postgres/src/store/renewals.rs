@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::database::Database;
 use crate::{
     error::DatabaseError,
-    sql::{interval, uuid},
+    sql::{array, interval, uuids},
 };
 
 /// PostgreSQL renews so many claims in some tens of milliseconds.
@@ -62,8 +62,8 @@ async fn renew_batch(
     batch: &[Renewal],
     lease: Duration,
 ) -> Result<Vec<bool>, DatabaseError> {
-    let ids: Vec<_> = batch.iter().map(|renewal| uuid(renewal.record.to_bits())).collect();
-    let fences: Vec<_> = batch.iter().map(|renewal| renewal.fence).collect();
+    let ids = uuids(batch.iter().map(|renewal| renewal.record.to_bits()));
+    let fences = array(batch.iter().map(|renewal| renewal.fence), "bigint");
 
     // The renewal of a record that its handler has committed can be locked, which would fail the whole batch.
     let schema = &database.schema;
@@ -72,9 +72,8 @@ async fn renew_batch(
     );
     let query = format!(
         "SELECT array_agg(CASE WHEN {has_ended} THEN true ELSE {schema}.renew(id, fence, {}) END ORDER BY number) \
-         FROM unnest(ARRAY[{}]::uuid[], ARRAY{fences:?}::bigint[]) WITH ORDINALITY AS batch (id, fence, number)",
+         FROM unnest({ids}, {fences}) WITH ORDINALITY AS batch (id, fence, number)",
         interval(lease),
-        ids.join(", ")
     );
 
     // A renewal starts after a third of the lease. If its connection is silent, two more attempts fit into the rest.

@@ -46,7 +46,7 @@ pub struct PostgresSettings {
     ///
     /// **After a recovery to a point in time, or a failover to a standby that lags, call
     /// [`mark_restored`](crate::PostgresStore::mark_restored) before a server uses the store.** A request can otherwise run twice. The
-    /// connection fails if PostgreSQL shows settings that can lose writes.
+    /// connection fails if the settings of PostgreSQL prove that it can lose writes.
     pub lossless: bool,
     /// Lets a deployed server start although `fsync` or `synchronous_commit` is off. **After a crash of PostgreSQL, a repeat then runs
     /// again if its record was lost.** It contradicts [`lossless`](Self::lossless). The default is `false`.

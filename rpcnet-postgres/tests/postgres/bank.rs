@@ -88,6 +88,13 @@ pub(crate) async fn wait_until(postgres: &TestPostgres, condition: &str) {
     }
 }
 
+/// Ends the open sessions of all clients, and waits for that.
+pub(crate) async fn end_sessions(postgres: &TestPostgres) {
+    let now = postgres.sql("SELECT now()");
+    let sessions = format!("pg_stat_activity WHERE datname = 'postgres' AND backend_start < '{now}'");
+    wait_until(postgres, &format!("count(pg_terminate_backend(pid)) = 0 FROM {sessions}")).await;
+}
+
 #[track_caller]
 pub(crate) fn reason(result: CallResult) -> Reason {
     result.unwrap_err().reason().expect("the call fails with a status")

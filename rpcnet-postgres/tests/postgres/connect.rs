@@ -97,7 +97,10 @@ async fn a_standby_or_a_user_that_can_only_read_is_refused() {
     for rights in ["SELECT", "UPDATE, DELETE"] {
         postgres.sql(&format!("GRANT {rights} ON ALL TABLES IN SCHEMA rpcnet TO bank"));
         let message = connect_error(&format!("{}&user=bank", postgres.url()), patient_settings()).await;
-        assert!(message.contains("denied a permission") && message.contains("right to write"), "{message}");
+        assert!(
+            message.contains("grant ") && message.contains("INSERT") && message.contains("rpcnet.records"),
+            "{message}"
+        );
     }
     assert_eq!(log.count(&["WARN", "timeline"]), 0);
 
@@ -395,6 +398,64 @@ async fn tls_verifies_the_certificate_and_the_host_name() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_url_that_psql_accepts_works_or_is_refused_with_its_cause() {
+    let mut postgres = start_postgres();
+    let (port, _) = renew_certificate(&mut postgres, "ours");
+    postgres.sql("CREATE ROLE app LOGIN SUPERUSER PASSWORD 'a+b&c@'");
+
+    let socket = format!("host={}&port={port}", postgres.socket_folder().display());
+    let tcp = format!("app:a+b&c%40@localhost:{port}/postgres");
+    for (rest, cause) in [
+        (format!("app:hunter2@/postgres?{socket}"), ""),
+        (format!("/postgres?{socket}&user=app"), ""),
+        (format!("app:a+b&c%40@:{port}/postgres?host=localhost"), ""),
+        (format!("app:a+b&c%40@:{port}/postgres?hostaddr=127.0.0.1"), ""),
+        (format!("{tcp}?connect_timeout=10&keepalives=1&keepalives_idle=30&client_encoding=utf8"), ""),
+        (format!("{tcp}?sslmode=require&channel_binding=prefer&gssencmode=disable"), ""),
+        (
+            format!("{tcp}?sslmode=require&channel_binding=require"),
+            "`channel_binding` of the URL: remove it, and set",
+        ),
+        (format!("{tcp}?ssl=true"), "`ssl`"),
+        (format!("{tcp}?sslmode=require&sslcert=missing&sslkey=missing"), "the file of `sslcert`"),
+    ] {
+        let url = format!("postgresql://{rest}");
+        let psql = Command::new("psql").args([&url, "--no-psqlrc", "--command", "SELECT"]).output().unwrap();
+        assert!(psql.status.success(), "{rest}: {psql:?}");
+
+        let store = PostgresStore::connect(&url, patient_settings())
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string());
+        let leases = PostgresLeases::connect(&url).await.map(drop).map_err(|error| error.to_string());
+        for result in [store, leases] {
+            assert_eq!(result.is_ok(), cause.is_empty(), "{rest}: {result:?}");
+            assert!(result.as_ref().err().is_none_or(|error| error.contains(cause)), "{rest}: {result:?}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_error_names_the_parameter_of_a_missing_file_or_socket() {
+    let mut postgres = start_postgres();
+    let (port, _) = renew_certificate(&mut postgres, "ours");
+
+    let url = format!(
+        "postgres://postgres:hunter2@localhost:{port}/postgres?sslmode=verify-full&sslrootcert=missing"
+    );
+    let from_pool =
+        PostgresStore::with_pool(&sqlx::PgPool::connect_lazy(&url).unwrap(), patient_settings()).await;
+    for error in [connect_error(&url, patient_settings()).await, from_pool.unwrap_err().to_string()] {
+        assert!(error.contains("the file of `sslrootcert`"), "{error}");
+    }
+
+    let error = connect_error(&format!("{}/missing", postgres.url()), patient_settings()).await;
+    assert!(error.contains("Unix socket does not exist") && error.contains("`host`"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_root_file_is_used_as_psql_uses_it() {
     let mut postgres = start_postgres();
     let (port, authority) = renew_certificate(&mut postgres, "ours");
@@ -496,6 +557,39 @@ async fn the_store_and_the_leases_work_through_pgbouncer_in_transaction_mode() {
         assert_eq!(servers[1].repeat_cheque(id).await.unwrap(), 7);
     }
 
+    // Each connection would prepare its first statement under the same name.
+    let pools = [(); 3].map(|()| {
+        sqlx::PgPool::connect_lazy_with(
+            servers[0]
+                .store
+                .pool()
+                .connect_options()
+                .as_ref()
+                .clone()
+                .extra_float_digits(None)
+                .statement_cache_capacity(0),
+        )
+    });
+    for (id, pool) in (10..50).zip(pools.iter().cycle()) {
+        let (call, mut transaction) = (servers[0].start_payment(id).await, pool.begin().await.unwrap());
+        sqlx::query("INSERT INTO ledger VALUES ($1)")
+            .bind(id as i64)
+            .execute(&mut *transaction)
+            .await
+            .unwrap();
+        assert_eq!(call.commit(&servers[0].store, transaction, Ok(7)).await.unwrap(), 7);
+    }
+
     let leases = Leases::new(PostgresLeases::connect(url).await.unwrap()).duration(PATIENCE);
-    assert!(leases.run_while_held("report", async |lease| lease.is_held()).await.unwrap());
+    for id in 50..60 {
+        let store = PostgresStore::connect(url, patient_settings()).await.unwrap();
+        let (call, mut transaction) =
+            (servers[0].start_payment(id).await, store.pool().begin().await.unwrap());
+
+        let fenced = leases.run_while_held("report", async |lease| {
+            rpcnet_postgres::fence(&mut transaction, &lease).await.unwrap();
+            call.commit(&servers[0].store, transaction, Ok(7)).await
+        });
+        assert_eq!(fenced.await.unwrap().unwrap(), 7);
+    }
 }

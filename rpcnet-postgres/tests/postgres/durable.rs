@@ -3,7 +3,9 @@
 mod commits;
 mod costs;
 mod expiry;
+mod locks;
 mod operator;
+mod requirements;
 mod schema;
 mod shared_writes;
 mod undo;

@@ -102,10 +102,35 @@ async fn settings_that_can_lose_writes_contradict_the_declaration() {
     let _standby = postgres.start_standby();
     wait_until(&postgres, "count(*) = 1 FROM pg_stat_replication WHERE application_name <> 'pg_basebackup'")
         .await;
-    assert!(connect(&postgres, "&lossless=true").await.unwrap_err().contains("synchronous_standby_names"));
+
+    // It can be a read replica, which no failover promotes.
+    let log = TestLog::start();
+    connect(&postgres, "&lossless=true").await.unwrap();
+    assert_eq!(log.count(&["WARN", "asynchronous standby"]), 1);
 
     postgres.require_standby();
     connect(&postgres, "&lossless=true").await.unwrap();
+    assert_eq!(log.count(&["WARN", "asynchronous standby"]), 1);
+
+    let error = connect(&postgres, "&lossless=true&options[synchronous_commit]=local").await.unwrap_err();
+    assert!(error.contains("a failover can lose writes"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_settings_of_neon_lose_no_write_without_fsync() {
+    let postgres = TestPostgres::spawn_with(&["fsync=off"]);
+    postgres.sql(&PostgresStore::schema());
+    assert!(connect(&postgres, "&lossless=true").await.unwrap_err().contains("a crash can lose writes"));
+
+    // The start waits for no standby.
+    postgres.sql("ALTER SYSTEM SET synchronous_standby_names = walproposer");
+    postgres.sql("SELECT pg_reload_conf()");
+    wait_until(&postgres, "current_setting('synchronous_standby_names') <> ''").await;
+
+    connect(&postgres, "&lossless=true").await.unwrap();
+    assert!(connect(&postgres, "").await.unwrap().missing_settings().is_empty());
+    connect(&postgres, "&lossless=true&options[synchronous_commit]=local").await.unwrap_err();
 }
 
 #[tokio::test]

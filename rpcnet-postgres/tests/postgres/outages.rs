@@ -54,7 +54,7 @@ async fn connections_to_a_read_only_server_are_replaced() {
     let mut server = TestServer::start(&postgres.url()).await;
 
     postgres.sql("ALTER ROLE postgres SET default_transaction_read_only = on");
-    postgres.sql("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = 'postgres' AND pid <> pg_backend_pid()");
+    end_sessions(&postgres).await;
     assert_eq!(reason(server.repeat_cheque(1).await), Reason::StoreUnavailable);
     let error = server.store.check_health().await.unwrap_err().to_string();
     assert!(error.contains("read-only"), "{error}");

@@ -40,6 +40,9 @@ async fn a_waiting_call_writes_nothing_and_its_repeat_gets_the_response() {
             .push(CardsClient::new(server.in_process().unwrap()).with(CallOptions::new().timeout(PATIENCE)));
     }
 
+    // The start of a store writes records too.
+    postgres.sql("ALTER SEQUENCE inserts RESTART");
+
     let mut calls = JoinSet::new();
     for id in (1..=100).map(Uuid::from_u128) {
         for caller in callers.clone() {

@@ -70,7 +70,11 @@ async fn count_rows_read(postgres: &TestPostgres, open: u32, statistics: Statist
 
     // A session reports its counters at its end.
     drop(store);
-    postgres.sql("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = 'postgres' AND pid <> pg_backend_pid()");
+    end_sessions(postgres).await;
+
+    // Before PostgreSQL 15, another process collects them, in the order of their arrival.
+    postgres.sql("CREATE TABLE rpcnet.last_report AS SELECT 1");
+    wait_until(postgres, "n_tup_ins = 1 FROM pg_stat_user_tables WHERE relname = 'last_report'").await;
     let rows = postgres.sql(
         "SELECT (SELECT sum(seq_tup_read) FROM pg_stat_user_tables) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes)",
     );

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rpcnet::{
     store::RecordId,
-    workspace::{ClaimedRequest, Demand, Lane, RequestFacts},
+    workspace::{ClaimedRequest, Demand, Lane, RequestFacts, error_due},
 };
 use sqlx::{Row, postgres::PgRow};
 use tokio::time::Instant;
@@ -96,7 +96,9 @@ pub(super) async fn take_due(
         let full_search_at = cursor.map_or(started_at + FULL_SEARCH_INTERVAL, |cursor| cursor.full_search_at);
         search.cursors.insert(key_of(demand), Cursor { looked_until, full_search_at });
     }
-    parse_claimed(&rows, started_at)
+    Ok(parse_claimed(&rows, started_at)
+        .filter_map(|claimed| claimed.inspect_err(log_unreadable).ok())
+        .collect())
 }
 
 pub(super) async fn take(
@@ -111,16 +113,16 @@ pub(super) async fn take(
     );
 
     let rows = run(records, &format!("{UNFLUSHED}; {}", select_claimed(&source)), Duration::ZERO).await?;
-    Ok(parse_claimed(&rows, started_at)?.pop())
+    parse_claimed(&rows, started_at).next().transpose()
 }
 
-fn claim_arguments(records: &Records, expired_before: &str) -> String {
+pub(super) fn claim_arguments(records: &Records, expired_before: &str) -> String {
     let [lease, window] = [records.settings.lease, records.settings.window].map(interval);
     format!("{}, {lease}, {window}, {expired_before}", random_bigint())
 }
 
 /// `source` has rows of the type `claimed_row`, with the name `c`.
-fn select_claimed(source: &str) -> String {
+pub(super) fn select_claimed(source: &str) -> String {
     format!(
         "SELECT {REQUEST_COLUMNS}, q.arguments, q.accepts_dropped_fields, {} AS gap_micros, c.fence, c.has_crashed, c.has_steps, \
              {STEP_COLUMNS}, {} AS retried_until, {} AS looked_until \
@@ -131,39 +133,50 @@ fn select_claimed(source: &str) -> String {
     )
 }
 
-/// The steps of a request follow it.
-fn parse_claimed(rows: &[PgRow], sent_at: Instant) -> Result<Vec<ClaimedRequest>, DatabaseError> {
-    let mut claimed = Vec::<ClaimedRequest>::new();
+/// The steps of a request follow it. Each request has its own result, so that a row that was changed by hand stops no other.
+fn parse_claimed(
+    rows: &[PgRow],
+    sent_at: Instant,
+) -> impl Iterator<Item = Result<ClaimedRequest, DatabaseError>> {
+    let is_request = |row: &PgRow| matches!(row.try_get::<Option<i64>, _>("fence"), Ok(Some(_)));
 
-    for row in rows_with(rows, "fence") {
-        if let Some(fence) = row.try_get::<Option<i64>, _>("fence")? {
-            let facts = RequestFacts {
-                gap_since: rows::parse_since(row, "gap_micros", sent_at)?,
-                accepts_dropped_fields: row.try_get("accepts_dropped_fields")?,
-                ..RequestFacts::default()
-            };
-            claimed.push(ClaimedRequest {
-                record: rows::parse_record(row)?,
-                fence: fence.cast_unsigned(),
-                request: rows::parse_request(row)?,
-                history: rows::parse_history(row)?,
-                stop: rows::parse_stop(row)?,
-                has_crashed: row.try_get("has_crashed")?,
-                is_cancelled: row.try_get::<Option<&str>, _>("cancelled_by")?.is_some(),
-                facts,
-                steps: row.try_get::<bool, _>("has_steps")?.then(Vec::new),
-            });
-        } else if let Some(step) = rows::parse_step(row, sent_at)? {
-            claimed
-                .last_mut()
-                .and_then(|last| last.steps.as_mut())
-                .ok_or(DatabaseError::Protocol)?
-                .push(step);
-        }
-    }
+    rows.chunk_by(move |_, next| !is_request(next))
+        .filter(move |group| is_request(&group[0]))
+        .map(move |group| parse_request(&group[0], &group[1..], sent_at))
+}
 
-    for steps in claimed.iter_mut().flat_map(|claimed| &mut claimed.steps) {
-        steps.sort_by_key(|step| step.number);
+fn parse_request(
+    row: &PgRow,
+    following: &[PgRow],
+    sent_at: Instant,
+) -> Result<ClaimedRequest, DatabaseError> {
+    let steps = rows_with(following, "fence").filter_map(|row| rows::parse_step(row, sent_at).transpose());
+    let mut steps = steps.collect::<Result<Vec<_>, _>>()?;
+    steps.sort_by_key(|step| step.number);
+
+    let facts = RequestFacts {
+        gap_since: rows::parse_since(row, "gap_micros", sent_at)?,
+        accepts_dropped_fields: row.try_get("accepts_dropped_fields")?,
+        ..RequestFacts::default()
+    };
+    Ok(ClaimedRequest {
+        record: rows::parse_record(row)?,
+        fence: row.try_get::<i64, _>("fence")?.cast_unsigned(),
+        request: rows::parse_request(row)?,
+        history: rows::parse_history(row)?,
+        stop: rows::parse_stop(row)?,
+        has_crashed: row.try_get("has_crashed")?,
+        is_cancelled: row.try_get::<Option<&str>, _>("cancelled_by")?.is_some(),
+        facts,
+        steps: row.try_get::<bool, _>("has_steps")?.then_some(steps),
+    })
+}
+
+fn log_unreadable(error: &DatabaseError) {
+    if let Some(due) = error_due("unreadable request", "", error) {
+        tracing::error!(
+            suppressed = due.suppressed,
+            "cannot read the rows of a durable request, so it does not run: find it by its crashes in `rpcnet requests list`, and correct them"
+        );
     }
-    Ok(claimed)
 }

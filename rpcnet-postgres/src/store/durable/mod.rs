@@ -6,12 +6,14 @@
 //! | `claims` | finds and claims the requests that are due |
 //! | `reads`, `rows` | reads a request and its steps |
 //! | `operations` | the statements of operators, and the sweep |
+//! | `rehearsal` | runs each kind of statement at the start |
 //! | `requests_v1.sql`, `cancel_v1.sql`, `fast_path.sql` | the part `requests` of the schema, which is that of release 0.2.5 |
 //! | `steps_v1.sql` | the part `steps`, with the functions that this folder calls |
 
 mod claims;
 mod operations;
 mod reads;
+mod rehearsal;
 mod rows;
 mod writes;
 
@@ -25,17 +27,18 @@ use rpcnet::{
         Opened, RequestQuery, RequestRow, StepRow, StepWrite, Written,
     },
 };
-use sqlx::postgres::PgRow;
+use sqlx::{Row, postgres::PgRow};
 use tokio::{
-    sync::OnceCell,
+    sync::{OnceCell, Semaphore},
     time::{Instant, sleep},
 };
 
 use self::claims::Search;
 use super::{database::Database, earlier, function_calls::FunctionCalls, open_error, records::Records};
 use crate::{
-    error::DatabaseError,
-    schema::{INSTALL_TIMEOUT, Schema},
+    error::{DENIED, DatabaseError, LOCK_TIMEOUT},
+    requirements::check_encoding,
+    schema::{INSTALL_TIMEOUT, READ_AND_WRITE, Schema},
 };
 
 /// The parts of the schema that only a store with durable methods installs. A new version of a part would lock out earlier workers.
@@ -49,9 +52,11 @@ const REQUESTS: Schema = Schema {
         "\n",
         include_str!("fast_path.sql")
     )],
+    rights: &[("requests", READ_AND_WRITE)],
 };
 
-const STEPS: Schema = Schema { part: "steps", steps: &[include_str!("steps_v1.sql")] };
+const STEPS: Schema =
+    Schema { part: "steps", steps: &[include_str!("steps_v1.sql")], rights: &[("steps", READ_AND_WRITE)] };
 
 /// The time for which the running workers get the table between two attempts to change it.
 const INSTALL_PAUSE: Duration = Duration::from_secs(1);
@@ -61,14 +66,17 @@ pub(super) struct Requests {
     installed: OnceCell<()>,
     unflushed: FunctionCalls,
     search: Mutex<Search>,
+    /// The changes of operators that may wait for a locked request. Each one holds a connection meanwhile.
+    lock_waits: Semaphore,
 }
 
 impl Requests {
-    pub(super) fn new(database: Database) -> Self {
+    pub(super) fn new(database: Database, connections: u32) -> Self {
         Self {
             installed: OnceCell::new(),
             unflushed: FunctionCalls::unflushed(database),
             search: Mutex::default(),
+            lock_waits: Semaphore::new(connections.div_ceil(4) as usize),
         }
     }
 
@@ -82,6 +90,7 @@ async fn install(records: &Records) -> Result<(), DatabaseError> {
     let Database { connections, schema, timeout } = &records.database;
 
     let install = || async {
+        check_encoding(records.database.run("SHOW server_encoding").await?.try_get(0)?)?;
         REQUESTS.install_further_part(connections, schema, *timeout).await?;
 
         let give_up_at = Instant::now() + INSTALL_TIMEOUT;
@@ -92,12 +101,7 @@ async fn install(records: &Records) -> Result<(), DatabaseError> {
             sleep(INSTALL_PAUSE).await;
         }
 
-        // An administrator can have created the table, and granted no rights on it.
-        let check = format!(
-            "INSERT INTO {schema}.steps SELECT * FROM {schema}.steps WHERE false; \
-             UPDATE {schema}.steps SET id = id WHERE false; DELETE FROM {schema}.steps WHERE false"
-        );
-        records.database.run(&check).await.map(drop)
+        rehearsal::run(records).await
     };
     records.requests.installed.get_or_try_init(install).await.copied()
 }
@@ -118,11 +122,12 @@ impl DurableStore for Records {
     fn prepare(&self) -> StoreFuture<'_, ()> {
         Box::pin(async {
             install(self).await.map_err(|error| {
-                let advice = match error.is_lock_timeout() {
-                    true => "end the transactions that have used the table `requests`",
-                    false => "if this user may not change tables, run the SQL of `PostgresStore::durable_schema`, and grant the rights on both",
+                let advice = match error.code() {
+                    Some(LOCK_TIMEOUT) => "; end the transactions that have used the table `requests`",
+                    Some(DENIED) => "; if this user may not change tables, run the SQL of `PostgresStore::durable_schema`, and grant the rights on both",
+                    _ => "",
                 };
-                open_error(format_args!("cannot prepare the tables `requests` and `steps`: {error}; {advice}"))
+                open_error(format_args!("cannot prepare the tables `requests` and `steps`: {error}{advice}"))
             })
         })
     }

@@ -8,16 +8,21 @@ use rpcnet::{
     workspace::{ListPosition, OVERDUE_AFTER, OpenSummary, RequestQuery, RequestRow},
 };
 use sqlx::{Row, postgres::PgRow};
+use tokio::time::timeout;
 
 use super::rows::{self, REQUEST_COLUMNS, rows_with};
 use crate::{
     error::DatabaseError,
-    sql::{interval, micros_of, or_null, readable_text, text, timestamp, uuid},
+    sql::{interval, limit_lock_waits, micros_of, or_null, readable_text, text, timestamp, uuid},
     store::records::Records,
 };
 
 /// The least timeout of these statements. They read each open request, and a cancel waits for a commit.
 const TIMEOUT_MIN: Duration = Duration::from_secs(8);
+
+/// The waits of a change for the locks of its request: the first one, and the one that needs a permit.
+const SHORT_LOCK_WAIT: Duration = Duration::from_millis(10);
+const LOCK_WAIT: Duration = Duration::from_secs(4);
 
 /// The age beyond which a filter matches nothing. A longer one would overflow a timestamp.
 const AGE_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
@@ -84,7 +89,7 @@ pub(super) async fn make_due(records: &Records, record: RecordId) -> Result<bool
          RETURNING true AS is_changed",
         uuid(record.to_bits())
     );
-    is_changed(records, &statement).await
+    change(records, record, &statement).await
 }
 
 pub(super) async fn cancel(
@@ -97,7 +102,30 @@ pub(super) async fn cancel(
     let undo = or_null(undo.map(|undo| undo.to_string()));
     let statement =
         format!("SELECT {}.cancel_request({id}, {operator}, {undo}) AS is_changed", records.database.schema);
-    is_changed(records, &statement).await
+    change(records, record, &statement).await
+}
+
+/// Suppose that an uncommitted statement has locked many requests, and a web front cancels them. If each cancel waited with a connection,
+/// no other call would get one.
+async fn change(records: &Records, record: RecordId, statement: &str) -> Result<bool, DatabaseError> {
+    let (schema, id) = (&records.database.schema, uuid(record.to_bits()));
+    let after_locks = |wait| {
+        format!(
+            "SELECT {}; SELECT FROM {schema}.records WHERE id = {id} FOR UPDATE; \
+             SELECT FROM {schema}.requests WHERE id = {id} FOR NO KEY UPDATE; {statement}",
+            limit_lock_waits(wait),
+        )
+    };
+
+    match is_changed(records, &after_locks(SHORT_LOCK_WAIT)).await {
+        Err(error) if error.is_lock_timeout() => {
+            let Ok(_permit) = timeout(LOCK_WAIT, records.requests.lock_waits.acquire()).await else {
+                return Err(error);
+            };
+            is_changed(records, &after_locks(LOCK_WAIT)).await
+        }
+        result => result,
+    }
 }
 
 /// Also marks the requests that have ended without a mark, and that no search for due ones meets.

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     error::DatabaseError,
-    sql::uuid,
+    sql::{uuid, uuids},
     store::{earlier, records::Records},
 };
 
@@ -53,7 +53,7 @@ async fn select(
     response: &str,
 ) -> Result<BTreeMap<RecordId, FoundRequest>, DatabaseError> {
     let schema = &records.database.schema;
-    let ids = Vec::from_iter(ids.iter().map(|id| format!("{:032x}", id.to_bits()))).join(",");
+    let ids = uuids(ids.iter().map(|id| id.to_bits()));
 
     // With joins, the planner could read both tables whole.
     //
@@ -65,12 +65,12 @@ async fn select(
              coalesce(r.state = 'running' AND {schema}.end_of(r.whole) > clock_timestamp(), false) AS is_running, \
              CASE WHEN q.cancelled_by IS NOT NULL THEN 'cancelled' WHEN r.state = 'responded' OR q.kept_until IS NOT NULL THEN 'responded' \
                  WHEN q.id IS NOT NULL THEN 'open' ELSE 'unfinished' END AS found_state \
-         FROM unnest('{{{ids}}}'::uuid[]) wanted \
+         FROM unnest({ids}) wanted \
          LEFT JOIN LATERAL (SELECT r AS whole, r.* FROM {schema}.records r WHERE r.id = wanted OFFSET 0) r ON true \
          LEFT JOIN LATERAL (SELECT * FROM {schema}.requests q WHERE q.id = wanted OFFSET 0) q ON true \
          WHERE r.id IS NOT NULL OR q.id IS NOT NULL; \
          SELECT FROM {schema}.record_store WHERE EXISTS ( \
-             SELECT FROM {schema}.requests q WHERE id = ANY ('{{{ids}}}'::uuid[]) AND failures = 0 AND kept_until IS NULL \
+             SELECT FROM {schema}.requests q WHERE id = ANY ({ids}) AND failures = 0 AND kept_until IS NULL \
              AND NOT EXISTS (SELECT FROM {schema}.steps WHERE request = q.id OFFSET 0) \
          ) FOR KEY SHARE",
         rows::last_step_sql(schema),

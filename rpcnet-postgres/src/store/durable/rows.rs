@@ -16,12 +16,14 @@ use tokio::time::Instant;
 
 use crate::error::DatabaseError;
 
-/// The columns of the request `q` that this module reads, besides its arguments.
+/// The columns of the request `q` that this module reads, besides its arguments. An operator can set `run_at` to an infinite time, which has
+/// no difference.
 pub(super) const REQUEST_COLUMNS: &str = "\
     uuid_send(q.id) AS record, q.cluster, q.method, q.method_id, uuid_send(q.request_id) AS request_id, q.owner, q.identity, q.trace, \
     q.failures, q.crashes, q.lane, q.step, q.error, q.is_refused, q.obstacle, uuid_send(q.http_key) AS http_key, q.has_undo, q.cancelled_by, \
     (extract(epoch FROM clock_timestamp() - q.opened_at) * 1000000)::bigint AS age_micros, \
-    (extract(epoch FROM q.run_at - clock_timestamp()) * 1000000)::bigint AS run_in_micros";
+    (extract(epoch FROM CASE WHEN q.run_at < 'epoch' THEN 'epoch' WHEN q.run_at > '2500-01-01' THEN '2500-01-01' ELSE q.run_at END \
+        - clock_timestamp()) * 1000000)::bigint AS run_in_micros";
 
 /// The columns of the step `s`.
 pub(super) const STEP_COLUMNS: &str = "\

@@ -37,7 +37,7 @@ CREATE TABLE rpcnet.steps (
     is_error boolean NOT NULL,      -- whether the value is the error of the called method
     is_optional boolean NOT NULL,   -- whether a run need not reach it
     accepts_dropped_fields boolean NOT NULL,
-    has_no_effect boolean NOT NULL, -- whether its keyed call was never executed
+    has_no_effect boolean NOT NULL, -- whether it is one keyed call, which was never executed
     is_undo boolean NOT NULL,
     call_state text,                -- sent, interrupted, failed or answered
     name bytea NOT NULL,
@@ -362,7 +362,13 @@ DECLARE
     v_id uuid;
 BEGIN
     FOR v_id IN SELECT id FROM rpcnet.requests WHERE kept_until <= v_now ORDER BY kept_until FOR UPDATE SKIP LOCKED LOOP
-        DELETE FROM rpcnet.steps WHERE request = v_id;
+        -- A wait for one locked row would fail each sweep.
+        PERFORM FROM rpcnet.records WHERE id = v_id FOR NO KEY UPDATE SKIP LOCKED;
+        CONTINUE WHEN NOT FOUND AND EXISTS (SELECT FROM rpcnet.records WHERE id = v_id);
+        DELETE FROM rpcnet.steps
+            WHERE request = v_id AND number = ANY (ARRAY(SELECT number FROM rpcnet.steps WHERE request = v_id FOR UPDATE SKIP LOCKED));
+        CONTINUE WHEN EXISTS (SELECT FROM rpcnet.steps WHERE request = v_id);
+
         DELETE FROM rpcnet.requests WHERE id = v_id;
         UPDATE rpcnet.records SET check_at = v_now WHERE id = v_id;
 

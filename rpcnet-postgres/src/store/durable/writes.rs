@@ -1,10 +1,13 @@
 //! Stores a new request, and the steps of its runs.
 
-use std::time::Instant;
+use std::{
+    fmt::Display,
+    time::{Duration, Instant},
+};
 
 use rpcnet::{
     Identity,
-    store::{Claim, StoreError},
+    store::{Claim, RecordId, StoreError},
     workspace::{DurableRequest, NextRun, Opened, RunHistory, StepRow, StepWrite, WriteKind, Written},
 };
 use sqlx::Row;
@@ -12,7 +15,10 @@ use sqlx::Row;
 use super::install;
 use crate::{
     error::DatabaseError,
-    sql::{NOW_MICROS, bigint, bytea, interval, or_null, random_bigint, readable_text, text, uuid},
+    sql::{
+        NOW_MICROS, array, bigint, bytea, bytea_field, interval, interval_field, or_null, random_bigint,
+        readable_text, row, text, uuid,
+    },
     store::records::Records,
 };
 
@@ -28,7 +34,8 @@ pub(super) async fn open(
         install(records).await?;
         let first_sent_at = first_sent_at_sql(records, claim).await?;
 
-        let call = open_call(records, claim, request, adopts, first_sent_at);
+        let fingerprints = [claim.fingerprint.to_bits(), claim.value_fingerprint.to_bits()];
+        let call = open_call(records, claim.record, fingerprints, request, adopts, first_sent_at);
         let calls = if flushes { &records.flushed } else { &records.requests.unflushed };
         calls.call(claim.record, &call, &mut may_have_run).await
     };
@@ -58,9 +65,10 @@ async fn first_sent_at_sql(records: &Records, claim: &Claim) -> Result<Option<St
     )))
 }
 
-fn open_call(
+pub(super) fn open_call(
     records: &Records,
-    claim: &Claim,
+    record: RecordId,
+    [fingerprint, value_fingerprint]: [u128; 2],
     request: &DurableRequest,
     adopts: Option<u64>,
     first_sent_at: Option<String>,
@@ -69,9 +77,9 @@ fn open_call(
 
     let arguments = [
         uuid(records.secret),
-        uuid(claim.record.to_bits()),
-        uuid(claim.fingerprint.to_bits()),
-        uuid(claim.value_fingerprint.to_bits()),
+        uuid(record.to_bits()),
+        uuid(fingerprint),
+        uuid(value_fingerprint),
         random_bigint().to_string(),
         or_null(adopts.map(bigint)),
         or_null(first_sent_at),
@@ -94,12 +102,8 @@ fn open_call(
 
 pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Written, StoreError> {
     let StepWrite { record, fence, steps, kind } = write;
-    let steps = Vec::from_iter(steps.iter().map(step_sql)).join(", ");
-    let claim_and_steps = format!(
-        "{}, {fence}, ARRAY[{steps}]::{}.step_change[]",
-        uuid(record.to_bits()),
-        records.database.schema
-    );
+    let steps = steps_sql(&records.database.schema, steps);
+    let claim_and_steps = format!("{}, {fence}, {steps}", uuid(record.to_bits()));
 
     let call = match kind {
         WriteKind::Progress | WriteKind::Marks => format!("write_steps({claim_and_steps})"),
@@ -113,7 +117,7 @@ pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Writte
         WriteKind::ReleaseToUndo => format!("delay_undo({claim_and_steps}, NULL)"),
         WriteKind::Facts(facts) => format!(
             "write_facts({claim_and_steps}, {}, {}, {}, {})",
-            age_sql(facts.gap_since),
+            or_null(facts.gap_since.map(age_of).map(interval)),
             facts.accepts_dropped_fields,
             facts.holds,
             facts.adds_undo
@@ -130,26 +134,33 @@ pub(super) async fn write(records: &Records, write: &StepWrite) -> Result<Writte
     }
 }
 
-/// Returns a value of the type `step_change`.
-fn step_sql(step: &StepRow) -> String {
-    format!(
-        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
-        step.number,
-        bytea(Some(step.name.as_bytes())),
-        uuid(step.id.as_u128()),
-        bytea(step.value.as_ref().map(|value| value.json.as_bytes())),
-        step.value.as_ref().is_some_and(|value| value.is_error),
-        age_sql(step.in_doubt_since),
-        or_null(step.call.map(|call| bigint(call.method))),
-        or_null(step.call.map(|call| format!("'{}'", call.state.as_str()))),
-        step.is_optional,
-        or_null(step.waits_for.map(|count| count.to_string())),
-        or_null(step.end_number.map(|number| number.to_string())),
-        step.accepts_dropped_fields,
-        bytea(step.earlier_calls.as_deref().map(str::as_bytes)),
-        step.has_no_effect,
-        step.is_undo,
-    )
+/// Returns a literal of the type `step_change[]`.
+pub(super) fn steps_sql(schema: &str, steps: &[StepRow]) -> String {
+    array(steps.iter().map(step_change), &format!("{schema}.step_change"))
+}
+
+fn step_change(step: &StepRow) -> String {
+    fn optional(field: Option<impl Display>) -> String {
+        field.map(|field| field.to_string()).unwrap_or_default()
+    }
+
+    row(&[
+        step.number.to_string(),
+        bytea_field(step.name.as_bytes()),
+        step.id.to_string(),
+        optional(step.value.as_ref().map(|value| bytea_field(value.json.as_bytes()))),
+        step.value.as_ref().is_some_and(|value| value.is_error).to_string(),
+        optional(step.in_doubt_since.map(age_of).map(interval_field)),
+        optional(step.call.map(|call| call.method.cast_signed())),
+        optional(step.call.map(|call| call.state.as_str())),
+        step.is_optional.to_string(),
+        optional(step.waits_for),
+        optional(step.end_number),
+        step.accepts_dropped_fields.to_string(),
+        optional(step.earlier_calls.as_ref().map(|calls| bytea_field(calls.as_bytes()))),
+        step.has_no_effect.to_string(),
+        step.is_undo.to_string(),
+    ])
 }
 
 fn next_run_sql(next: &NextRun) -> String {
@@ -165,6 +176,6 @@ fn next_run_sql(next: &NextRun) -> String {
     )
 }
 
-fn age_sql(since: Option<Instant>) -> String {
-    or_null(since.map(|time| interval(tokio::time::Instant::from(time).elapsed())))
+fn age_of(time: Instant) -> Duration {
+    tokio::time::Instant::from(time).elapsed()
 }

@@ -64,11 +64,14 @@ async fn a_user_that_cannot_create_tables_needs_the_durable_schema_and_its_right
     assert_eq!(bank.start_cheque(1).await.finish(Ok(1)).await.unwrap(), 1);
 
     let create = PostgresStore::durable_schema(None).unwrap() + &grant("rpcnet.requests");
-    for fix in [create, grant("rpcnet.steps")] {
+    for (advice, fix) in [
+        ("`PostgresStore::durable_schema`, and grant the rights", create),
+        ("grant SELECT, INSERT, UPDATE, DELETE on rpcnet.steps", grant("rpcnet.steps")),
+    ] {
         let server =
             Server::builder().service(OrdersServer::new(Shop::without_test())).store(bank.store.clone());
         let error = server.bind("127.0.0.1:0").await.unwrap_err().to_string();
-        assert!(error.contains("`PostgresStore::durable_schema`, and grant the rights"), "{error}");
+        assert!(error.contains(advice), "{error}");
 
         postgres.sql(&fix);
     }

@@ -111,9 +111,11 @@ async fn the_fence_limits_the_idle_time_of_its_transaction_only() {
 
     let setting = "idle_in_transaction_session_timeout";
     for (configured, expected) in [("0", "1h"), ("5min", "5min"), ("1d", "1h")] {
-        let script =
-            format!("SET {setting} = '{configured}'; BEGIN; {fence}; SHOW {setting}; COMMIT; SHOW {setting}");
-        assert_eq!(postgres.sql(&script).trim(), format!("{expected}\n{configured}"));
+        let script = format!(
+            "SET {setting} = '{configured}'; BEGIN; {fence}; CREATE TEMP TABLE seen AS SELECT current_setting('{setting}'); COMMIT; \
+             SELECT *, current_setting('{setting}') FROM seen"
+        );
+        assert_eq!(postgres.sql(&script).trim(), format!("{expected}|{configured}"));
     }
 }
 

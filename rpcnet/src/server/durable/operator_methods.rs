@@ -2,11 +2,13 @@
 
 use std::{
     collections::BTreeSet,
+    pin::pin,
     sync::{Arc, OnceLock, Weak},
+    time::Duration,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::timeout};
 
 use super::{operator::Operator, state::DurableCalls};
 use crate::{
@@ -28,6 +30,9 @@ use crate::{
 
 /// The number of calls of each method that use the store at once. A list reads many rows, and must leave connections to the requests.
 const CONCURRENT_CALLS_MAX: usize = 1;
+
+/// The time after which a change lets the next one start. It then waits for a lock or a run, which must delay only its own request.
+const TURN_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum size of the arguments of these methods. Their names become a query.
 const ARGUMENT_BYTES_MAX: usize = 64 << 10;
@@ -116,8 +121,13 @@ impl Handler for OperatorHandler {
 
             // In its own task, so that a change is logged even if its caller leaves.
             let changed = task::spawn(async move {
-                let _permit = permit;
-                operator.change(change).await
+                let mut changed = pin!(operator.change(change));
+                if let Ok(result) = timeout(TURN_MAX, &mut changed).await {
+                    return result;
+                }
+
+                drop(permit);
+                changed.await
             });
             let aborted = |_| Status::new(Reason::Draining, Executed::Unknown, "the server has stopped");
             encode(&changed.await.map_err(aborted)??)
