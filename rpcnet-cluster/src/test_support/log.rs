@@ -40,7 +40,7 @@ impl TestLog {
 
 impl Subscriber for TestLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event()
+        !metadata.is_span()
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use rpcnet::store::{ClaimedRecord, RequestOutcome, StoreError, StoredResponse};
-use sqlx::{AssertSqlSafe, Executor, Postgres, Row, Transaction};
+use sqlx::{AssertSqlSafe, Postgres, Transaction};
 use tokio::time::{Instant, sleep};
 
 use super::records::Records;
 use crate::{
     error::{DatabaseError, within},
-    sql::{bigint, bytea, limit_lock_waits, uuid},
+    sql::limit_lock_waits,
 };
 
 /// The pause between two attempts to learn the result of a commit.
@@ -82,20 +82,18 @@ async fn complete_and_commit(
     let bytes =
         if claimed.is_durable() { Some(response.to_bytes()) } else { records.bytes_to_store(response) };
 
-    // Without a prepared statement, which PgBouncer does not always support.
-    let statement = format!(
-        "SELECT {}.complete({}, {}, {}, {}) FROM {}",
-        records.database.schema,
-        uuid(claimed.record.to_bits()),
-        bigint(claimed.fence),
-        bytea(bytes.as_deref()),
-        settings.lease.as_millis(),
-        limit_lock_waits(settings.timeout),
-    );
-    let complete = async { transaction.fetch_one(AssertSqlSafe(statement)).await?.try_get(0) };
+    // PgBouncer does not always support a named statement. And with literals, the log of the handler's pool could get the response.
+    let (schema, limit) = (&records.database.schema, limit_lock_waits(settings.timeout));
+    let complete = format!("SELECT {schema}.complete($1::uuid, $2, $3, $4) FROM {limit}");
+    let complete = sqlx::query_scalar(AssertSqlSafe(complete))
+        .persistent(false)
+        .bind(format!("{:032x}", claimed.record.to_bits()))
+        .bind(claimed.fence.cast_signed())
+        .bind(bytes)
+        .bind(settings.lease.as_millis() as i32);
 
     // This also fails if an earlier statement has failed. `COMMIT` would then roll back without an error.
-    match within(settings.timeout, complete).await {
+    match within(settings.timeout, complete.fetch_one(&mut *transaction)).await {
         Ok(true) => within(settings.timeout, transaction.commit()).await.map_err(Failure::AtCommit),
         Ok(false) => Err(Failure::BeforeCommit(None)),
         Err(error) => Err(Failure::BeforeCommit(Some(error))),

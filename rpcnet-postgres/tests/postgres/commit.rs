@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use rpcnet::{CallError, Executed, Reason, store::StoreError};
-use rpcnet_postgres::{CommitError, sqlx::Executor};
+use rpcnet_postgres::{
+    CommitError,
+    sqlx::{ConnectOptions, Executor, PgPool},
+};
 
 use crate::{
     bank::*,
+    log::TestLog,
     proxy::{Fault, Proxy},
 };
 
@@ -294,4 +298,19 @@ async fn two_hundred_handlers_on_a_pool_of_ten_lose_no_lease() {
         server.pay(call, row).await.unwrap();
     }
     assert_eq!(postgres.sql("SELECT count(*) FROM ledger"), "200");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_statement_log_of_the_handler_gets_no_response() {
+    let postgres = start_postgres();
+    let (mut server, log) = (TestServer::start(&postgres.url()).await, TestLog::start());
+    let options = server.pool.connect_options().as_ref().clone().log_statements("info".parse().unwrap());
+
+    let transaction = PgPool::connect_lazy_with(options).begin().await.unwrap();
+    let refusal = Err(PayError::Failed("secret".to_owned()));
+    server.start_payment(1).await.commit(&server.store, transaction, refusal).await.unwrap_err();
+
+    log.assert_contains(&["rpcnet.complete"]);
+    assert_eq!(["secret", "736563726574"].map(|form| log.count(&["rpcnet.complete", form])), [0, 0]);
 }

@@ -8,7 +8,7 @@ use rpcnet::{
     workspace::{ListPosition, OVERDUE_AFTER, OpenSummary, RequestQuery, RequestRow},
 };
 use sqlx::{Row, postgres::PgRow};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::rows::{self, REQUEST_COLUMNS, rows_with};
 use crate::{
@@ -23,6 +23,9 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(8);
 /// The waits of a change for the locks of its request: the first one, and the one that needs a permit.
 const SHORT_LOCK_WAIT: Duration = Duration::from_millis(10);
 const LOCK_WAIT: Duration = Duration::from_secs(4);
+
+/// The wait for that permit between two short ones for the locks.
+const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
 /// The age beyond which a filter matches nothing. A longer one would overflow a timestamp.
 const AGE_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
@@ -117,14 +120,17 @@ async fn change(records: &Records, record: RecordId, statement: &str) -> Result<
         )
     };
 
-    match is_changed(records, &after_locks(SHORT_LOCK_WAIT)).await {
-        Err(error) if error.is_lock_timeout() => {
-            let Ok(_permit) = timeout(LOCK_WAIT, records.requests.lock_waits.acquire()).await else {
-                return Err(error);
-            };
-            is_changed(records, &after_locks(LOCK_WAIT)).await
+    let give_up_at = Instant::now() + LOCK_WAIT;
+    loop {
+        match is_changed(records, &after_locks(SHORT_LOCK_WAIT)).await {
+            Err(error) if error.is_lock_timeout() && Instant::now() < give_up_at => {}
+            result => return result,
         }
-        result => result,
+
+        // The lock of this request can end while other changes still hold the permits.
+        if let Ok(_permit) = timeout(PERMIT_WAIT, records.requests.lock_waits.acquire()).await {
+            return is_changed(records, &after_locks(LOCK_WAIT)).await;
+        }
     }
 }
 

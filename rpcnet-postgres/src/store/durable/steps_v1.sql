@@ -362,7 +362,8 @@ DECLARE
     v_id uuid;
 BEGIN
     FOR v_id IN SELECT id FROM rpcnet.requests WHERE kept_until <= v_now ORDER BY kept_until FOR UPDATE SKIP LOCKED LOOP
-        -- A wait for one locked row would fail each sweep.
+        -- A wait for one locked row would fail each sweep. Thousands of them take this long.
+        EXIT WHEN clock_timestamp() > v_now + '1 s';
         PERFORM FROM rpcnet.records WHERE id = v_id FOR NO KEY UPDATE SKIP LOCKED;
         CONTINUE WHEN NOT FOUND AND EXISTS (SELECT FROM rpcnet.records WHERE id = v_id);
         DELETE FROM rpcnet.steps

@@ -6,6 +6,7 @@ use rpcnet::requests::RequestFilter;
 use tokio::task::JoinSet;
 
 use super::*;
+use crate::log::TestLog;
 
 const WAITS: &str = "FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
 
@@ -20,7 +21,7 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
     }
     let uncommitted = begin(&postgres, "READ COMMITTED", "UPDATE rpcnet.requests SET run_at = NULL").await;
 
-    let mut cancels = JoinSet::new();
+    let (mut cancels, log) = (JoinSet::new(), TestLog::start());
     for &id in &locked {
         let requests = worker.requests.clone();
         cancels.spawn(async move { requests.cancel(id).await });
@@ -28,14 +29,22 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
     let long_waits = format!("{WAITS} AND query_start < clock_timestamp() - interval '1 s'");
     wait_until(&postgres, &format!("count(*) >= 2 {long_waits}")).await;
 
+    // The cancel of this order meets a short lock, and must not wait behind the others.
     worker.open_order(ID).await;
-    worker.requests.cancel(ID).await.unwrap();
+    let short = format!("SELECT FROM rpcnet.requests WHERE request_id = '{ID}' FOR UPDATE");
+    let short = begin(&postgres, "READ COMMITTED", &short).await;
+    let release = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        short.rollback().await.unwrap();
+    };
+    tokio::join!(worker.requests.cancel(ID), release).0.unwrap();
     assert_eq!(postgres.sql(&format!("SELECT count(*) <= 2 {long_waits}")), "t");
 
     for result in cancels.join_all().await {
-        let error = result.unwrap_err().to_string();
-        assert!(error.contains("waited for a lock"), "{error}");
+        assert_eq!(result.unwrap_err().reason(), Some(Reason::StoreUnavailable));
     }
+    log.assert_contains(&["waited for a lock"]);
+
     uncommitted.rollback().await.unwrap();
     worker.requests.cancel(locked[0]).await.unwrap();
 }
@@ -43,15 +52,19 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_read_of_a_locked_table_ends_in_postgres_too() {
-    let postgres = start_postgres();
+    let postgres = TestPostgres::spawn_with(&["track_activity_query_size=8192"]);
     Worker::without_runner(&postgres.url()).await;
 
     let worker = Worker::without_runner(&format!("{}&timeout=8s", postgres.url())).await;
     let _migration = begin(&postgres, "READ COMMITTED", "LOCK TABLE rpcnet.requests").await;
 
     let record = rpcnet::store::RecordId::from_bits(0xabcdef);
-    worker.durable_store().find(record, false).await.unwrap_err();
-    wait_until(&postgres, &format!("count(*) = 0 {WAITS} AND query LIKE '%abcdef%'")).await;
+    let [waits, has_ended] =
+        [1, 0].map(|count| format!("count(*) = {count} {WAITS} AND query LIKE '%abcdef%'"));
+
+    let (found, ()) = tokio::join!(worker.durable_store().find(record, false), wait_until(&postgres, &waits));
+    found.unwrap_err();
+    wait_until(&postgres, &has_ended).await;
 }
 
 #[tokio::test]
