@@ -52,6 +52,7 @@ mod tenants;
 mod test_logs;
 mod testkit;
 mod unknown_fields;
+mod uploads;
 mod without_gossip;
 mod workers;
 mod writes;
