@@ -225,8 +225,9 @@ async fn cancel(found: &Found, arguments: &ArgMatches) -> rpcnet::Result<(Reques
         true => match client.cancel_without_undo(*id).await {
             Err(error) if error.reason() == Some(Reason::UndecodableArguments) => {
                 return Err(format!(
-                    "the worker is too old for --no-undo, and does not show a pending undo; start a worker of RpcNet 0.3, or use SQL: \
-                     SELECT rpcnet.cancel_request('{}', 'YOUR NAME', false)",
+                    "the worker is too old for --no-undo, and does not show a pending undo; start a worker of RpcNet 0.3, or use SQL, which \
+                     must return true: SELECT rpcnet.cancel_request('{}', 'YOUR NAME', false). With a namespace, the schema is \
+                     rpcnet_NAMESPACE. If it lacks that function, no request has an undo, so cancel without this flag",
                     found.request.key
                 )
                 .into());
