@@ -105,10 +105,9 @@ trait Checkout {
 
 impl Checkout for Till {
     async fn place(&self, ctx: Context, _request_id: Uuid, cents: u64) -> rpcnet::Result<String> {
-        let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
-        ctx.run_step("mail", |id| self.mail.confirm(id, charge)).await?;
-
-        // After a refusal, the order stays open until a cancel refunds it.
+        // The second `?` passes on a refusal. The order then stays open until it is cancelled.
+        let charge = ctx.run_call("charge", |id| self.payment.charge(id, cents)).await??;
+        ctx.run_call("mail", |id| self.mail.confirm(id, charge)).await??;
         ctx.run_call("ship", |id| self.shipping.ship(id, cents)).await?
     }
 
