@@ -12,6 +12,7 @@ mod web;
 
 use rpcnet_app::prelude::*;
 use sqlx::PgPool;
+use tokio::{runtime::Handle, task::spawn_blocking};
 
 use cards::CardProvider;
 pub use web::router;
@@ -45,7 +46,9 @@ async fn migrate(pool: &PgPool) -> rpcnet::Result<()> {
     let mut migrator = sqlx::migrate!();
     migrator.set_ignore_missing(true).set_locking(false);
 
-    // With a transaction, the future of `run` is not `Send`. sqlx has this method for that case.
-    migrator.run_direct(None, &mut *transaction, false).await?;
+    // With a transaction, the future of `run` is not `Send`, so it stays on one thread.
+    let run =
+        move || Handle::current().block_on(migrator.run(&mut transaction)).map(|()| transaction);
+    let transaction = spawn_blocking(run).await??;
     Ok(transaction.commit().await?)
 }
