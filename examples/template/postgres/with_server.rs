@@ -23,6 +23,6 @@ fn the_tests_of_the_project_pass() -> io::Result<()> {
         .output()?;
 
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("test result: ok. 6 passed"), "{report}");
+    assert!(report.contains("test result: ok. 7 passed"), "{report}");
     Ok(())
 }

@@ -34,8 +34,11 @@ impl CardProvider {
     }
 
     pub(crate) async fn refund(&self, key: Uuid, charge: Uuid) -> rpcnet::Result<()> {
-        let insert = "INSERT INTO simulated_refunds VALUES ($1, $2) ON CONFLICT DO NOTHING";
-        sqlx::query(insert).bind(key).bind(charge).execute(&self.pool).await?;
+        let insert = sqlx::query(
+            "INSERT INTO simulated_refunds (idempotency_key, charge) VALUES ($1, $2)
+             ON CONFLICT DO NOTHING",
+        );
+        insert.bind(key).bind(charge).execute(&self.pool).await?;
         Ok(())
     }
 }

@@ -205,3 +205,26 @@ async fn workers_start_together_and_after_a_later_migration() -> rpcnet::Result<
     assert_eq!(receipt.cents, 4_900);
     database.remove().await
 }
+
+#[tokio::test]
+#[cfg_attr(not(has_database), ignore = "needs DATABASE_URL")]
+async fn a_running_worker_fails_no_order_after_a_migration_adds_columns() -> rpcnet::Result<()> {
+    let (cluster, database) = (TestCluster::new(1), TestDatabase::create().await?);
+    let orders = OrdersClient::new(start(&cluster, &database, "all", &[]).await?.client());
+
+    // The pool uses its connections in turn, so each of them prepares the statements.
+    let place_orders = async || {
+        for _ in 0..4 * ORDERS {
+            orders.place(cluster.request_id(), "lamp".into()).await?;
+        }
+        rpcnet::Result::<()>::Ok(())
+    };
+    place_orders().await?;
+
+    let migration = "ALTER TABLE orders ADD COLUMN added text;
+        ALTER TABLE simulated_charges ADD COLUMN added text";
+    sqlx::raw_sql(migration).execute(&database.pool).await?;
+
+    place_orders().await?;
+    database.remove().await
+}
