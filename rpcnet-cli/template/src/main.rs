@@ -1,5 +1,9 @@
 //! Runs the components that the arguments name, or all of them.
 
+//> {{if member}}
+//> use {{library}} as services;
+//>
+//> {{end}}
 use rpcnet_app::prelude::*;
 
 #[tokio::main]

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+//> {{if member}}
+//> use {{library}} as services;
+//>
+//> {{end}}
 use api::{OrderError, OrdersClient};
 use rpcnet::{RequestStatus, requests::RequestsClient};
 use rpcnet_app::prelude::*;

@@ -3,21 +3,21 @@
 //! It copies `rpcnet-cli/template`, whose folder `postgres/` has only the files that differ with `--postgres`. The manifests in
 //! `examples/template` compile and test both variants.
 
+mod changes;
+mod folder;
 mod git_url;
+mod manifest;
 mod project;
 mod source;
 mod template;
+mod values;
+mod workspace;
 
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::Path,
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
 use clap::{ArgGroup, ArgMatches, Command, arg};
 
-use self::{project::Project, source::Source, template::Variant};
+use self::{changes::Changes, project::Project, source::Source, template::Variant, workspace::Workspace};
 use crate::{
     connection::value,
     output::{self, plain, shell_word},
@@ -25,19 +25,21 @@ use crate::{
 
 const EXAMPLES: &str = "\
 The project takes RpcNet from a repository or a folder, because the package `rpcnet` on the registry is a different project.
+Inside of a cargo workspace, it becomes a member.
 
 Examples:
   rpcnet new shop --git https://git.example/rpcnet.git
   rpcnet new services/shop --postgres --git git@git.example:org/rpcnet.git --rev 90640fc8
-  rpcnet new shop --path ../rpcnet";
+  rpcnet new . --name shop --path ../rpcnet";
 
 pub(super) fn command() -> Command {
     Command::new("new")
         .about("Writes a project with two services, their tests and their containers")
         .after_help(EXAMPLES)
-        .arg(arg!(<NAME> "The folder of the project. Its last part is the name of the package"))
+        .arg(arg!(<FOLDER> "The folder of the project, which can exist"))
         // The error of clap would quote a further argument, which can be a URL with a token.
         .arg(arg!([SURPLUS] ...).hide(true))
+        .arg(arg!(--name <NAME> "The name of the package. Default: that of the folder"))
         .arg(arg!(--postgres "Adds tables with migrations, and a web front. The project then needs PostgreSQL"))
         .arg(arg!(--git <URL> "The git repository of RpcNet"))
         .arg(arg!(--rev <COMMIT> "Pins a commit of that repository"))
@@ -53,55 +55,55 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         return Err("the command takes one folder; pass a URL with --git".into());
     }
 
-    let typed_folder = value(arguments, "NAME").expect("clap requires the name");
-    let project = Project::parse(typed_folder)?;
+    let typed_folder = value(arguments, "FOLDER").expect("clap requires the folder");
+    let project = Project::parse(typed_folder, value(arguments, "name"))?;
     let source = Source::new(arguments, &project)?;
-    let variant = if arguments.get_flag("postgres") { Variant::Postgres } else { Variant::Default };
+    let mut workspace = Workspace::find(&project)?;
 
-    let values = [
-        ("name", project.name.clone()),
-        ("rpcnet", source.dependency("rpcnet")),
-        ("rpcnet-app", source.dependency("rpcnet-app")),
-        ("exclusion", source.exclusion()),
-    ];
-    write_files(&project.folder, template::files(variant, &values))?;
+    let variant = Variant {
+        has_postgres: arguments.get_flag("postgres"),
+        is_member: workspace.is_some(),
+        inherits_lints: workspace.as_ref().is_some_and(Workspace::has_lints),
+    };
+    let readme = folder::readme_name(&project.folder);
+    let files =
+        template::files(variant, readme, &values::values(&project, &source, workspace.as_ref(), readme));
+    write(&project, &source, workspace.as_mut(), &files)
+        .map_err(|error| format!("nothing was written: {error}"))?;
 
     let (name, folder) = (&project.name, shell_word(typed_folder));
-    output::line([match variant {
-        Variant::Default => {
-            plain(format_args!("wrote the project {name}; start it with: cd {folder} && cargo run"))
-        }
-        Variant::Postgres => plain(format_args!(
-            "wrote the project {name}; it needs a database, so start with: cd {folder} && cat README.md"
-        )),
-    }]);
+    output::line([plain(if variant.has_postgres {
+        format!("wrote the project {name}; it needs a database, so start with: cd {folder} && cat {readme}")
+    } else {
+        format!("wrote the project {name}; start it with: cd {folder} && cargo run")
+    })]);
+
+    if readme != folder::README {
+        output::note(format_args!("the folder has a {}, so the project's is {readme}", folder::README));
+    }
+    if let Some(workspace) = workspace {
+        workspace.print_notes();
+    }
     source.print_notes();
     Ok(ExitCode::SUCCESS)
 }
 
-fn write_files(folder: &Path, files: Vec<(&str, String)>) -> Result<(), String> {
-    let files = Vec::from_iter(files.into_iter().map(|(path, text)| (folder.join(path), text)));
-
-    // First all checks, so that a conflict leaves no half of a project.
-    if let Some(path) = files.iter().find_map(|(path, _)| find_conflict(path)) {
-        return Err(format!(
-            "{} exists, so nothing was written; choose another name, or move it",
-            path.display()
-        ));
+fn write(
+    project: &Project,
+    source: &Source,
+    workspace: Option<&mut Workspace>,
+    files: &[(&str, String)],
+) -> Result<(), String> {
+    if let Some(workspace) = &workspace {
+        workspace.check_names(project)?;
     }
 
-    for (path, text) in &files {
-        create(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    let mut changes = Changes::default();
+    folder::write(&project.folder, files, &mut changes)?;
+    if let Some(workspace) = workspace {
+        workspace.add(source.folder(project).as_deref(), &mut changes)?;
     }
+
+    changes.keep();
     Ok(())
-}
-
-/// Returns an existing entry with the path of a new file, or one that is in the place of its folders.
-fn find_conflict(file: &Path) -> Option<&Path> {
-    file.ancestors().find(|path| path.symlink_metadata().is_ok() && (*path == file || !path.is_dir()))
-}
-
-fn create(path: &Path, text: &str) -> io::Result<()> {
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    File::create_new(path)?.write_all(text.as_bytes())
 }

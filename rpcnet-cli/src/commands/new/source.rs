@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use rpcnet::workspace::text::{is_blank, unquote};
 
-use super::{git_url::GitUrl, project::Project};
+use super::{git_url::GitUrl, manifest::toml_string, project::Project};
 use crate::{connection::value, output};
 
 /// The flags that select a revision, which are also its keys in a manifest.
@@ -42,20 +42,31 @@ impl Source {
         }
     }
 
-    /// Returns the keys of the dependency on one of RpcNet's packages.
-    pub(super) fn dependency(&self, package: &str) -> String {
+    /// Returns the keys of the dependency on one of RpcNet's packages. `way_to_project` leads from the manifest to the project.
+    pub(super) fn dependency(&self, package: &str, way_to_project: &Path) -> String {
         match self {
             Self::Git { url, revision: None } => format!("git = {}", toml_string(url.as_str())),
             Self::Git { url, revision: Some((key, name)) } => {
                 format!("git = {}, {key} = {}", toml_string(url.as_str()), toml_string(name))
             }
             Self::Folder(folder) => {
-                format!("path = {}", toml_string(&folder.join(package).to_string_lossy()))
+                format!(
+                    "path = {}",
+                    toml_string(&way_to_project.join(folder).join(package).to_string_lossy())
+                )
             }
         }
     }
 
-    /// Returns a further line for the workspace if RpcNet is inside of the project. Cargo would make its packages members.
+    /// Returns the absolute path of `--path`.
+    pub(super) fn folder(&self, project: &Project) -> Option<PathBuf> {
+        match self {
+            Self::Git { .. } => None,
+            Self::Folder(folder) => Some(project.resolve(folder)),
+        }
+    }
+
+    /// Returns a further line for the project's own workspace if RpcNet is inside of the project. Cargo would make its packages members.
     pub(super) fn exclusion(&self) -> String {
         match self {
             Self::Folder(folder) if folder.is_relative() && !folder.starts_with("..") => {
@@ -112,9 +123,4 @@ fn revision(arguments: &ArgMatches) -> Result<Option<(&'static str, String)>, St
         ));
     }
     Ok(Some((key, name.to_owned())))
-}
-
-/// TOML has the escapes of JSON, and needs one more.
-fn toml_string(text: &str) -> String {
-    serde_json::Value::from(text).to_string().replace('\x7f', "\\u007f")
 }

@@ -1,12 +1,16 @@
 //! The files of a new project.
 //!
-//! Rust files have no placeholders, so `examples/template` compiles them as they are. The other files can have `{{KEY}}`, and sections
-//! between the lines `{{if postgres}}`, `{{else}}` and `{{end}}`.
+//! A file can have `{{KEY}}`, and sections between the lines `{{if CONDITION}}`, `{{else}}` and `{{end}}`. In a Rust
+//! file, such lines start with `//>`, so that `examples/template` compiles it as it is.
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Variant {
-    Default,
-    Postgres,
+use super::folder::README;
+
+#[derive(Clone, Copy)]
+pub(super) struct Variant {
+    pub(super) has_postgres: bool,
+    /// Whether the project is a member of an existing workspace, and not the root of its own.
+    pub(super) is_member: bool,
+    pub(super) inherits_lints: bool,
 }
 
 /// The path of a file in the project, and its template.
@@ -19,17 +23,16 @@ macro_rules! template {
     ($path:literal in $folder:literal) => {
         template!($path, concat!($folder, "/", $path))
     };
-    ($path:literal, $source:expr) => {
+    ($path:expr, $source:expr) => {
         ($path, include_str!(concat!("../../../template/", $source)))
     };
 }
 
 const SHARED_FILES: &[File] = &[
-    template!(".dockerignore", "ignore.in"),
     template!(".gitignore", "ignore.in"),
     template!("Cargo.toml", "Cargo.toml.in"),
     template!("Containerfile"),
-    template!("README.md", "README.md.in"),
+    template!(README, "README.md.in"),
     template!("api/Cargo.toml", "api/Cargo.toml.in"),
     template!("api/schema.json"),
     template!("api/src/lib.rs"),
@@ -40,6 +43,11 @@ const SHARED_FILES: &[File] = &[
     template!("src/main.rs"),
     template!("src/payment.rs"),
 ];
+
+const ROOT_FILES: &[File] = &[template!(".dockerignore", "ignore.in")];
+
+/// The context of a member's image is the workspace. Its `.dockerignore` belongs to other images, so the project has one of its own.
+const MEMBER_FILES: &[File] = &[template!("Containerfile.dockerignore")];
 
 const DEFAULT_FILES: &[File] = &[
     template!("src/cards.rs"),
@@ -64,14 +72,17 @@ const POSTGRES_FILES: &[File] = &[
 const INTERNAL_LINES: [&str; 2] = ["#[path = ", "// ANCHOR"];
 
 /// Returns the path and the text of each file.
-pub(super) fn files(variant: Variant, values: &[(&str, String)]) -> Vec<(&'static str, String)> {
-    let own_files = match variant {
-        Variant::Default => DEFAULT_FILES,
-        Variant::Postgres => POSTGRES_FILES,
-    };
+pub(super) fn files(
+    variant: Variant,
+    readme: &'static str,
+    values: &[(&str, String)],
+) -> Vec<(&'static str, String)> {
+    let store_files = if variant.has_postgres { POSTGRES_FILES } else { DEFAULT_FILES };
+    let place_files = if variant.is_member { MEMBER_FILES } else { ROOT_FILES };
 
-    let files = SHARED_FILES.iter().chain(own_files);
-    files.map(|(path, text)| (*path, fill(&select_lines(text, variant), values))).collect()
+    let files = [SHARED_FILES, store_files, place_files].concat().into_iter();
+    let files = files.map(|(path, text)| (if path == README { readme } else { path }, text));
+    files.map(|(path, text)| (path, fill(&select_lines(text, variant), values))).collect()
 }
 
 fn select_lines(text: &str, variant: Variant) -> String {
@@ -79,8 +90,12 @@ fn select_lines(text: &str, variant: Variant) -> String {
     let mut is_selected = true;
 
     for line in text.lines() {
+        let line = line.strip_prefix("//>").map_or(line, str::trim_start);
         match line {
-            "{{if postgres}}" => is_selected = variant == Variant::Postgres,
+            "{{if postgres}}" => is_selected = variant.has_postgres,
+            "{{if member}}" => is_selected = variant.is_member,
+            "{{if root}}" => is_selected = !variant.is_member,
+            "{{if lints}}" => is_selected = variant.inherits_lints,
             "{{else}}" => is_selected = !is_selected,
             "{{end}}" => is_selected = true,
             _ if INTERNAL_LINES.iter().any(|start| line.starts_with(start)) => {}

@@ -82,8 +82,8 @@ mod tests {
 
         assert!(
             fs::read_to_string("schema.json")?.lines().eq(schema.lines()),
-            "the API has changed: run `BLESS=1 cargo test`, and compare with the deployed version: \
-             `rpcnet schema check DEPLOYED.json api/schema.json`"
+            "the API has changed: run `BLESS=1 cargo test` in `api/`, and compare with the deployed \
+             version: `rpcnet schema check DEPLOYED.json api/schema.json`"
         );
         Ok(())
     }

@@ -2,6 +2,10 @@
 
 mod database;
 
+//> {{if member}}
+//> use {{library}} as services;
+//>
+//> {{end}}
 use api::{OrderError, OrdersClient};
 use axum::{
     Router,

@@ -22,7 +22,7 @@ pub(super) struct TestDatabase {
 impl TestDatabase {
     /// Creates an empty database with a new name, so that several runs can share a server.
     pub(super) async fn create() -> rpcnet::Result<Self> {
-        let url = env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL, as README.md shows")?;
+        let url = env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL, as the README shows")?;
         let server = PgPool::connect(&url).await?;
 
         let name = format!("test_{}", Uuid::new_v4().simple());

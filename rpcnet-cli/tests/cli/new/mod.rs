@@ -1,6 +1,11 @@
 //! `rpcnet new`. `examples/template` runs the tests of its project, and the stage `template` builds it as a user does.
 
+mod existing_folder;
+mod template;
+mod workspace;
+
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -46,6 +51,36 @@ fn files(folder: &Path) -> Vec<(PathBuf, String)> {
     paths.flat_map(read).collect()
 }
 
+/// Returns each file and folder below a folder, with the content of the files.
+fn snapshot(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let mut entries = BTreeMap::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            entries.extend(snapshot(&path));
+        }
+        entries.insert(path.clone(), fs::read(path).ok());
+    }
+    entries
+}
+
+/// Checks that the command fails with these texts, and changes nothing.
+#[track_caller]
+fn assert_refused(folder: &Path, arguments: &[&str], texts: &[&str]) {
+    let before = snapshot(folder);
+    new(folder, &[arguments, &["--git", URL]].concat()).expect(2, texts);
+    assert!(snapshot(folder) == before, "{arguments:?} has changed the folder");
+}
+
+fn read(folder: &Path, file: &str) -> String {
+    fs::read_to_string(folder.join(file)).unwrap()
+}
+
+fn write(folder: &Path, file: &str, content: impl AsRef<[u8]>) {
+    let path = folder.join(file);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, content).unwrap();
+}
+
 fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
@@ -63,10 +98,9 @@ fn the_project_takes_rpcnet_from_the_repository_and_has_its_name() {
         let text = fs::read_to_string(project.join(file)).unwrap();
         assert!(text.contains("web-shop") && !text.contains("{{"), "{text}");
     }
-    assert_eq!(
-        fs::read_to_string(project.join("src/main.rs")).unwrap(),
-        include_str!("../../template/src/main.rs")
-    );
+
+    let main = include_str!("../../../template/src/main.rs").lines().filter(|line| !line.starts_with("//>"));
+    assert_eq!(Vec::from_iter(read(&project, "src/main.rs").lines()), Vec::from_iter(main));
 }
 
 #[test]
@@ -91,7 +125,7 @@ fn each_variant_has_its_modules_and_no_syntax_of_the_template() {
         dependencies(&project);
 
         for (path, text) in files(&project) {
-            for syntax in ["{{if", "{{else", "{{end", "{{name", "{{exclusion", "#[path", "ANCHOR"] {
+            for syntax in ["{{if", "{{else", "{{end", "{{name", "{{exclusion", "#[path", "ANCHOR", "//>"] {
                 assert!(!text.contains(syntax), "{syntax} in {}", path.display());
             }
             for module in text.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')) {
@@ -233,7 +267,7 @@ fn only_the_tests_of_the_project_have_test_features() {
 #[cfg(unix)]
 #[test]
 fn the_readme_adds_only_the_missing_keys_to_the_variables_of_compose() {
-    let readme = include_str!("../../template/README.md.in");
+    let readme = include_str!("../../../template/README.md.in");
     let lines = Vec::from_iter(readme.lines().filter(|line| line.contains(" .env")));
     let script = format!(
         "docker() {{ echo 7; }}; openssl() {{ echo new; }}; cat() {{ echo token; }}\n{}",
@@ -276,6 +310,7 @@ fn neither_a_file_nor_the_output_has_the_token_of_a_url() {
         (&["shop", "--git", "https://ann:p@hunter2.w/rd@host/r"], 2, "credential helper"),
         (&["shop", "--git", "file:///srv/r?token=hunter2"], 0, "file:///srv/r"),
         (&["shop", "--git", "oauth2:hunter2"], 2, "needs a URL"),
+        (&["shop", "--name", "https://hunter2@git.example/r", "--git", URL], 2, "--name needs"),
         (&["shop", "https://hunter2@git.example/r"], 2, "--git"),
         (&["shop", "https://hunter2@git.example/r", "--git", URL], 2, "one folder"),
         (&["shop", "--git", "https://hunter2@git.example/rpcnet.git"], 0, URL),
@@ -366,6 +401,7 @@ fn explains_an_invalid_name_or_source() {
     if cfg!(unix) {
         rejects(&["a:b/shop", "--git", URL], "a folder with `:`");
     }
+    rejects(&["shop", "--name", "Shop", "--git", URL], "such as `web-shop`");
     rejects(&["rpcnet", "--git", URL], "`my-rpcnet`");
     rejects(&["build", "--git", URL], "`my-build`");
 

@@ -1,0 +1,52 @@
+//! The values of the template's placeholders.
+
+use std::path::Path;
+
+use super::{manifest::toml_string, project::Project, source::Source, workspace::Workspace};
+
+/// Returns each key with its value.
+pub(super) fn values(
+    project: &Project,
+    source: &Source,
+    workspace: Option<&Workspace>,
+    readme: &str,
+) -> Vec<(&'static str, String)> {
+    let mut values = vec![
+        ("name", project.name.clone()),
+        ("rust-version", env!("CARGO_PKG_RUST_VERSION").to_owned()),
+        ("readme", readme.to_owned()),
+        ("rpcnet", source.dependency("rpcnet", Path::new(""))),
+        ("rpcnet-app", source.dependency("rpcnet-app", Path::new(""))),
+    ];
+
+    match workspace {
+        Some(workspace) => values.extend(member_values(project, source, workspace)),
+        None => values.extend([
+            ("exclusion", source.exclusion()),
+            ("target", "target".to_owned()),
+            ("packages", String::new()),
+        ]),
+    }
+    values
+}
+
+fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [(&'static str, String); 7] {
+    let (name, root) = (&project.name, workspace.way_to_root());
+
+    let keys = workspace.inherited_keys();
+    let mut package = Vec::from_iter(keys.iter().map(|key| format!("{key}.workspace = true")));
+    if !keys.contains(&"version") {
+        package.insert(0, r#"version = "0.1.0""#.to_owned());
+    }
+
+    [
+        ("library", project.library()),
+        ("package", package.join("\n")),
+        ("rpcnet-from-api", source.dependency("rpcnet", Path::new(".."))),
+        ("target", format!("{root}/target")),
+        ("root", root),
+        // YAML has the same escapes.
+        ("containerfile", toml_string(&format!("{}/Containerfile", workspace.member()))),
+        ("packages", format!(" -p {name} -p {name}-api")),
+    ]
+}
