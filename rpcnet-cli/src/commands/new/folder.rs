@@ -17,6 +17,25 @@ pub(super) fn readme_name(folder: &Path) -> &'static str {
     if exists(&folder.join(README)) { "README.rpcnet.md" } else { README }
 }
 
+/// Returns the outermost folders below `folder` that have a manifest. The search follows no link, because links can form a cycle.
+pub(super) fn packages_below(folder: &Path) -> Vec<PathBuf> {
+    let mut packages = Vec::new();
+
+    for entry in folder.read_dir().into_iter().flatten().flatten() {
+        let path = entry.path();
+        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) || entry.file_name() == ".git" {
+            continue;
+        }
+
+        if path.join("Cargo.toml").is_file() {
+            packages.push(path);
+        } else {
+            packages.extend(packages_below(&path));
+        }
+    }
+    packages
+}
+
 /// Writes the files, unless one of them has a conflict. Their paths start in `folder`.
 pub(super) fn write(folder: &Path, files: &[(&str, String)], changes: &mut Changes) -> Result<(), String> {
     let is_extended = |name: &str| IGNORE_FILES.contains(&name) && folder.join(name).is_file();

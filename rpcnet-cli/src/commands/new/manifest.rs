@@ -2,7 +2,7 @@
 //!
 //! An edit only inserts text. `toml_edit` finds the position, but does not print the result, because it would convert the line ends.
 
-use std::ops::Range;
+use std::{ops::Range, path::Path};
 
 use toml_edit::{Array, Document, Item, TableLike, Value};
 
@@ -122,4 +122,9 @@ impl Manifest {
 /// TOML has the escapes of JSON, and needs one more.
 pub(super) fn toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\x7f', "\\u007f")
+}
+
+/// Returns a relative path in the form that works on each system.
+pub(super) fn with_slashes(path: &Path) -> String {
+    Vec::from_iter(path.iter().map(|part| part.to_string_lossy())).join("/")
 }

@@ -66,16 +66,6 @@ impl Source {
         }
     }
 
-    /// Returns a further line for the project's own workspace if RpcNet is inside of the project. Cargo would make its packages members.
-    pub(super) fn exclusion(&self) -> String {
-        match self {
-            Self::Folder(folder) if folder.is_relative() && !folder.starts_with("..") => {
-                format!("\nexclude = [{}]", toml_string(&folder.to_string_lossy()))
-            }
-            _ => String::new(),
-        }
-    }
-
     pub(super) fn print_notes(&self) {
         if let Self::Git { url, .. } = self
             && url.may_have_login()

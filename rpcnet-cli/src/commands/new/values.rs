@@ -1,8 +1,14 @@
 //! The values of the template's placeholders.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
-use super::{manifest::toml_string, project::Project, source::Source, workspace::Workspace};
+use super::{
+    folder,
+    manifest::{toml_string, with_slashes},
+    project::Project,
+    source::Source,
+    workspace::Workspace,
+};
 
 /// Returns each key with its value.
 pub(super) fn values(
@@ -22,12 +28,23 @@ pub(super) fn values(
     match workspace {
         Some(workspace) => values.extend(member_values(project, source, workspace)),
         None => values.extend([
-            ("exclusion", source.exclusion()),
+            ("exclusion", exclusion(project, source)),
             ("target", "target".to_owned()),
             ("packages", String::new()),
         ]),
     }
     values
+}
+
+/// Returns a further line for the project's own workspace if its folder has other packages. Cargo would refuse to build them there,
+/// and would make those of RpcNet members.
+fn exclusion(project: &Project, source: &Source) -> String {
+    let mut folders = BTreeSet::from_iter(folder::packages_below(&project.real_folder));
+    folders.extend(source.folder(project));
+
+    let inside = folders.iter().filter_map(|folder| folder.strip_prefix(&project.real_folder).ok());
+    let entries = Vec::from_iter(inside.map(|folder| toml_string(&with_slashes(folder))));
+    if entries.is_empty() { String::new() } else { format!("\nexclude = [{}]", entries.join(", ")) }
 }
 
 fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [(&'static str, String); 7] {

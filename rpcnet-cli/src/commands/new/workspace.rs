@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::{
     changes::Changes,
-    manifest::{Manifest, toml_string},
+    manifest::{Manifest, toml_string, with_slashes},
     project::Project,
 };
 use crate::output;
@@ -199,9 +199,4 @@ impl Workspace {
 
 fn is_same_crate(first: &str, second: &str) -> bool {
     first.replace('-', "_") == second.replace('-', "_")
-}
-
-/// Returns a relative path in the form that works on each system.
-fn with_slashes(path: &Path) -> String {
-    Vec::from_iter(path.iter().map(|part| part.to_string_lossy())).join("/")
 }

@@ -60,6 +60,22 @@ fn an_ignore_file_gets_only_its_missing_lines() {
 }
 
 #[test]
+fn the_packages_of_a_clone_stay_outside_of_the_new_workspace() {
+    let (_parent, clone) = fresh_clone("shop");
+    let folders = ["scripts", "tools/import"].map(|folder| clone.join(folder));
+    for folder in &folders {
+        write(folder, "Cargo.toml", "[package]\nname = 'tool'\nedition = '2021'\n");
+        write(folder, "src/lib.rs", "");
+    }
+
+    new(&clone, &[".", "--git", URL]).expect(0, &[]);
+    assert_eq!(packages(&clone).len(), 2);
+    for folder in &folders {
+        assert_eq!(packages(folder).len(), 1);
+    }
+}
+
+#[test]
 fn a_clone_whose_name_is_invalid_for_a_package_needs_another_one() {
     let (_parent, clone) = fresh_clone("My.Shop");
     assert_refused(&clone, &["."], &["--name"]);
