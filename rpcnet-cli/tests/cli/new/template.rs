@@ -6,9 +6,10 @@ use tempfile::TempDir;
 
 use super::{URL, files, new, packages, read, repository};
 
+/// Returns a folder with the project `shop`.
 fn project(flags: &[&str]) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
-    new(folder.path(), &[&[".", "--name", "shop", "--git", URL], flags].concat()).expect(0, &[]);
+    new(folder.path(), &[&["shop", "--git", URL], flags].concat()).expect(0, &[]);
     folder
 }
 
@@ -17,11 +18,12 @@ fn both_packages_and_the_image_have_the_rust_version_of_rpcnet() {
     let version = env!("CARGO_PKG_RUST_VERSION");
 
     for flags in [&[][..], &["--postgres"]] {
-        let project = project(flags);
-        for package in packages(project.path()) {
+        let parent = project(flags);
+        let project = parent.path().join("shop");
+        for package in packages(&project) {
             assert_eq!(package["rust_version"], version, "{}", package["name"]);
         }
-        assert!(read(project.path(), "Containerfile").starts_with(&format!("FROM rust:{version}-")));
+        assert!(read(&project, "Containerfile").starts_with(&format!("FROM rust:{version}-")));
     }
 }
 

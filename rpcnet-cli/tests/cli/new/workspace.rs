@@ -166,7 +166,7 @@ fn an_excluded_project_and_one_below_a_plain_package_are_their_own_workspace() {
 fn a_member_inherits_as_with_cargo_new_but_keeps_its_edition_and_compiler() {
     let root = workspace(&format!(
         "{PATTERN}[workspace.package]\nversion = '2.1.0'\nlicense = 'MIT'\nedition = '2018'\nrust-version = '1.60'\n\
-         publish = true\n[workspace.lints.rust]\nunsafe_code = 'deny'\n"
+         publish = true\n[workspace.lints.rust]\nunused_must_use = 'deny'\n"
     ));
     add_shop(root.path());
 
