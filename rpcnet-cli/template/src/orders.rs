@@ -26,10 +26,10 @@ impl Orders for OrdersService {
         let price = ctx.run_step("price", |_| price_of(&item)).await?;
         let cents = price.ok_or_else(|| ctx.final_error(OrderError::UnknownItem))?;
 
-        let charge = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
-        let receipt = charge.ok_or_else(|| ctx.final_error(OrderError::Declined))?;
+        let charge = ctx.run_call("charge", |id| self.payment.charge(id, cents)).await?;
+        let receipt = charge.map_err(|error| OrderError::Unavailable(error.to_string()))?;
 
-        Ok(receipt)
+        receipt.ok_or_else(|| ctx.final_error(OrderError::Declined))
     }
 
     // Runs after a cancel, once each begun step has ended. It must first read or keep each of them.

@@ -112,3 +112,22 @@ async fn an_order_that_is_cancelled_during_its_charge_is_refunded_once() -> rpcn
     assert_eq!(cards.counts().await, (1, 1));
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_is_cancelled_while_payment_is_down_is_not_charged() -> rpcnet::Result<()> {
+    let (cluster, cards) = (TestCluster::new(1), CardProvider::default());
+    start(&cluster, &cards, "orders", 1).await?;
+
+    let operator = cluster.app("ops").identity("spiffe://prod/clients/ops").connect().await?;
+    let id = cluster.request_id();
+    OrdersClient::new(operator.client()).start().place(id, "lamp".into()).await?;
+
+    sleep(Duration::from_secs(1)).await;
+    RequestsClient::new(operator.client(), "Orders").cancel(id).await?;
+
+    sleep(Duration::from_secs(60)).await;
+    start(&cluster, &cards, "payment", 1).await?;
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!((cluster.store().open_requests(), cards.counts().await), (0, (0, 0)));
+    Ok(())
+}

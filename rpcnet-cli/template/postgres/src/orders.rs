@@ -48,7 +48,8 @@ impl Orders for OrdersService {
             return Err(ctx.final_error(OrderError::IdReused));
         }
 
-        let receipt = ctx.run_step("charge", |id| self.payment.charge(id, cents)).await?;
+        let charge = ctx.run_call("charge", |id| self.payment.charge(id, cents)).await?;
+        let receipt = charge.map_err(|error| OrderError::Unavailable(error.to_string()))?;
 
         // `complete` commits the transaction together with the result.
         let state = if receipt.is_some() { "paid" } else { "declined" };

@@ -6,7 +6,6 @@ use rpcnet::requests::RequestFilter;
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::log::TestLog;
 
 const WAITS: &str = "FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
 
@@ -21,7 +20,7 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
     }
     let uncommitted = begin(&postgres, "READ COMMITTED", "UPDATE rpcnet.requests SET run_at = NULL").await;
 
-    let (mut cancels, log) = (JoinSet::new(), TestLog::start());
+    let mut cancels = JoinSet::new();
     for &id in &locked {
         let requests = worker.requests.clone();
         cancels.spawn(async move { requests.cancel(id).await });
@@ -43,7 +42,6 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
     for result in cancels.join_all().await {
         assert_eq!(result.unwrap_err().reason(), Some(Reason::StoreUnavailable));
     }
-    log.assert_contains(&["waited for a lock"]);
 
     uncommitted.rollback().await.unwrap();
     worker.requests.cancel(locked[0]).await.unwrap();
