@@ -12,6 +12,9 @@ const IGNORE_FILES: [&str; 2] = [".gitignore", ".dockerignore"];
 /// sqlx would apply the files that this folder already has to the project's database.
 const MIGRATIONS: &str = "migrations";
 
+/// Compose would prefer the project's `compose.yaml` to each of these.
+const OTHER_COMPOSE_FILES: [&str; 3] = ["compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+
 /// Returns the name of the project's README, which leaves the usual name to an existing one.
 pub(super) fn readme_name(folder: &Path) -> &'static str {
     if exists(&folder.join(README)) { "README.rpcnet.md" } else { README }
@@ -41,7 +44,12 @@ pub(super) fn write(folder: &Path, files: &[(&str, String)], changes: &mut Chang
     let is_extended = |name: &str| IGNORE_FILES.contains(&name) && folder.join(name).is_file();
     let (extended, created): (Vec<_>, Vec<_>) = files.iter().partition(|(name, _)| is_extended(name));
 
+    let compose_files =
+        OTHER_COMPOSE_FILES.map(|name| folder.join(name)).into_iter().filter(|path| exists(path));
+
+    // A workspace cannot exclude a package below one of its members.
     let conflicts = created.iter().filter_map(|(name, _)| find_conflict(folder, name));
+    let conflicts = conflicts.chain(compose_files).chain(packages_below(&folder.join("api")));
     let mut conflicts = Vec::from_iter(conflicts.map(|path| path.display().to_string()));
     conflicts.sort();
     conflicts.dedup();
@@ -78,7 +86,7 @@ fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-fn with_missing_lines(original: &[u8], lines: &str) -> Vec<u8> {
+pub(super) fn with_missing_lines(original: &[u8], lines: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(original);
     let line_end = if text.contains("\r\n") { "\r\n" } else { "\n" };
 

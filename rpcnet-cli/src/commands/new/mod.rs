@@ -58,7 +58,7 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let typed_folder = value(arguments, "FOLDER").expect("clap requires the folder");
     let project = Project::parse(typed_folder, value(arguments, "name"))?;
     let source = Source::new(arguments, &project)?;
-    let mut workspace = Workspace::find(&project)?;
+    let (mut workspace, excluding) = Workspace::find(&project)?;
 
     let variant = Variant {
         has_postgres: arguments.get_flag("postgres"),
@@ -68,7 +68,7 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let readme = folder::readme_name(&project.folder);
     let files =
         template::files(variant, readme, &values::values(&project, &source, workspace.as_ref(), readme));
-    write(&project, &source, workspace.as_mut(), &files)
+    write(&project, &source, variant, workspace.as_mut(), excluding, &files)
         .map_err(|error| format!("nothing was written: {error}"))?;
 
     let (name, folder) = (&project.name, shell_word(typed_folder));
@@ -91,18 +91,25 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
 fn write(
     project: &Project,
     source: &Source,
+    variant: Variant,
     workspace: Option<&mut Workspace>,
+    mut excluding: Vec<Workspace>,
     files: &[(&str, String)],
 ) -> Result<(), String> {
     if let Some(workspace) = &workspace {
         workspace.check_names(project)?;
+        if variant.has_postgres {
+            workspace.check_room_for_sqlx()?;
+        }
     }
+    excluding.retain(|other| other.check_readable().is_ok());
 
     let mut changes = Changes::default();
     folder::write(&project.folder, files, &mut changes)?;
     if let Some(workspace) = workspace {
         workspace.add(source.folder(project).as_deref(), &mut changes)?;
     }
+    excluding.iter().try_for_each(Workspace::check_readable)?;
 
     changes.keep();
     Ok(())

@@ -46,7 +46,7 @@ const SHARED_FILES: &[File] = &[
 
 const ROOT_FILES: &[File] = &[template!(".dockerignore", "ignore.in")];
 
-/// The context of a member's image is the workspace. Its `.dockerignore` belongs to other images, so the project has one of its own.
+/// The context of a member's image is the workspace. That can lack a `.dockerignore`, so the project has one of its own.
 const MEMBER_FILES: &[File] = &[template!("Containerfile.dockerignore")];
 
 const DEFAULT_FILES: &[File] = &[

@@ -47,7 +47,7 @@ fn exclusion(project: &Project, source: &Source) -> String {
     if entries.is_empty() { String::new() } else { format!("\nexclude = [{}]", entries.join(", ")) }
 }
 
-fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [(&'static str, String); 7] {
+fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [(&'static str, String); 8] {
     let (name, root) = (&project.name, workspace.way_to_root());
 
     let keys = workspace.inherited_keys();
@@ -62,6 +62,7 @@ fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [
         ("rpcnet-from-api", source.dependency("rpcnet", Path::new(".."))),
         ("target", format!("{root}/target")),
         ("root", root),
+        ("ignored", workspace.lines_ignored_by_images()),
         // YAML has the same escapes.
         ("containerfile", toml_string(&format!("{}/Containerfile", workspace.member()))),
         ("packages", format!(" -p {name} -p {name}-api")),

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::{
     changes::Changes,
+    folder::with_missing_lines,
     manifest::{Manifest, toml_string, with_slashes},
     project::Project,
 };
@@ -17,6 +18,8 @@ use crate::output;
 
 /// The keys of `[package]` that a member does not inherit. The code needs its edition and its compiler, and no registry has RpcNet.
 const OWN_KEYS: [&str; 3] = ["edition", "rust-version", "publish"];
+
+const SQLITE_MINOR_MIN: u32 = 30;
 
 pub(super) struct Workspace {
     root: PathBuf,
@@ -45,8 +48,11 @@ struct Target {
 }
 
 impl Workspace {
-    /// Returns the nearest workspace above the project that does not exclude it. `cargo locate-project` would need an existing package.
-    pub(super) fn find(project: &Project) -> Result<Option<Self>, String> {
+    /// Returns the nearest workspace above the project that does not exclude it, and the nearer ones that do. `cargo locate-project` would
+    /// need an existing package.
+    pub(super) fn find(project: &Project) -> Result<(Option<Self>, Vec<Self>), String> {
+        let mut excluding = Vec::new();
+
         for root in project.real_folder.ancestors().skip(1) {
             let path = root.join("Cargo.toml");
             if !path.is_file() {
@@ -59,11 +65,49 @@ impl Workspace {
             let member = project.real_folder.strip_prefix(root).expect("the root is an ancestor").to_owned();
 
             let workspace = Self { root: root.to_owned(), manifest, member };
-            if workspace.manifest.get("workspace").is_some() && !workspace.excludes(&project.real_folder) {
-                return Ok(Some(workspace));
+            if workspace.manifest.get("workspace").is_none() {
+                continue;
             }
+            if !workspace.excludes(&project.real_folder) {
+                return Ok((Some(workspace), excluding));
+            }
+            excluding.push(workspace);
         }
-        Ok(None)
+        Ok((None, excluding))
+    }
+
+    /// Fails if cargo cannot read the workspace. A pattern of its members can match a new folder above an excluded project.
+    pub(super) fn check_readable(&self) -> Result<(), String> {
+        self.packages().map(drop).map_err(|problem| {
+            format!(
+                "the project would break {}; choose another folder\n{problem}",
+                self.manifest_path().display()
+            )
+        })
+    }
+
+    /// Returns the lines of the workspace's `.dockerignore`.
+    pub(super) fn lines_ignored_by_images(&self) -> String {
+        let bytes = fs::read(self.root.join(".dockerignore")).unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        text.trim_start_matches('\u{feff}').lines().flat_map(|line| [line, "\n"]).collect()
+    }
+
+    /// Fails if the lock file has a version of `libsqlite3-sys` that sqlx does not accept. Its migrations bring that package into the
+    /// resolution, and a workspace can have only one version of it.
+    pub(super) fn check_room_for_sqlx(&self) -> Result<(), String> {
+        let lock = fs::read_to_string(self.root.join("Cargo.lock")).unwrap_or_default();
+        let version = lock.lines().skip_while(|line| *line != r#"name = "libsqlite3-sys""#).nth(1);
+        let minor = version.and_then(|line| line.split('.').nth(1)?.parse::<u32>().ok());
+
+        match minor {
+            Some(..SQLITE_MINOR_MIN) => Err(format!(
+                "sqlx needs libsqlite3-sys 0.{SQLITE_MINOR_MIN} or later, and the workspace has an older one; upgrade the package that uses \
+                 it, or put the project's folder into `workspace.exclude` of {}",
+                self.manifest_path().display()
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the path from the root to the project.
@@ -117,6 +161,13 @@ impl Workspace {
             && !self.excludes(rpcnet)
         {
             self.add_entry("exclude", &with_slashes(inside), changes)?;
+        }
+
+        // The other images of the workspace must not get the project's secrets.
+        let ignore_file = self.root.join(".dockerignore");
+        if ignore_file.is_file() {
+            let lines = format!("/{0}/secrets\n/{0}/.env", self.member());
+            changes.edit(&ignore_file, |original| with_missing_lines(original, &lines))?;
         }
 
         // A pattern such as `services/*` can already match.

@@ -53,7 +53,7 @@ fn a_workspace_with_a_pattern_gets_a_member_and_keeps_its_files() {
             "{PATTERN}[profile.dev]\nopt-level = 1\n[patch.crates-io]\nbilling.path = \"services/billing\"\n"
         ));
         let root = root.path();
-        for file in ["Cargo.lock", ".gitignore", ".dockerignore", ".git/HEAD"] {
+        for file in ["Cargo.lock", ".gitignore", ".git/HEAD"] {
             write(root, file, "# mine\n");
         }
 
@@ -304,4 +304,40 @@ fn the_readme_and_the_image_of_a_member_use_the_workspace() {
         let is_rust = path.extension().is_some_and(|extension| extension == "rs");
         assert!(!text.contains(if is_rust { "//>" } else { "{{" }), "{}", path.display());
     }
+}
+
+#[test]
+fn no_image_of_the_workspace_gets_files_that_another_one_ignores() {
+    let root = workspace(PATTERN);
+    write(root.path(), ".dockerignore", "*.pem\r\n.aws");
+    add_shop(root.path());
+
+    assert_eq!(
+        read(root.path(), ".dockerignore"),
+        "*.pem\r\n.aws\r\n/services/shop/secrets\r\n/services/shop/.env\r\n"
+    );
+    assert!(read(root.path(), "services/shop/Containerfile.dockerignore").contains("\n*.pem\n.aws\n/.git\n"));
+}
+
+#[test]
+fn an_excluded_project_must_not_break_the_workspace_either() {
+    let root = workspace(&format!("{PATTERN}exclude = ['services/team/shop']\n"));
+    assert_refused(root.path(), &["services/team/shop"], &["would break", "nothing was written"]);
+}
+
+#[test]
+fn the_variant_with_postgres_needs_a_version_of_sqlite_that_sqlx_accepts() {
+    let root = workspace(PATTERN);
+    let lock =
+        |version| format!("version = 4\n\n[[package]]\nname = \"libsqlite3-sys\"\nversion = \"{version}\"\n");
+
+    write(root.path(), "Cargo.lock", lock("0.28.0"));
+    assert_refused(
+        root.path(),
+        &["services/shop", "--postgres"],
+        &["libsqlite3-sys 0.30", "workspace.exclude"],
+    );
+
+    write(root.path(), "Cargo.lock", lock("0.30.1"));
+    new(root.path(), &["services/shop", "--postgres", "--git", URL]).expect(0, &[]);
 }
