@@ -22,13 +22,16 @@ use crate::status::send;
 
 #[rpc_trait]
 trait Partners {
+    #[rpc(on_unknown = "rerun")]
     async fn charge(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
     async fn refund(&self, request_id: Uuid, charge: u64) -> rpcnet::Result<()>;
+    #[rpc(on_unknown = "rerun")]
     async fn confirm(&self, request_id: Uuid, charge: u64) -> rpcnet::Result<()>;
 }
 
 #[rpc_trait]
 trait Shipping {
+    #[rpc(on_unknown = "rerun")]
     async fn ship(&self, ctx: Context, request_id: Uuid, cents: u64) -> rpcnet::Result<String>;
     async fn recall(&self, request_id: Uuid, parcel: String) -> rpcnet::Result<()>;
 }
@@ -40,6 +43,8 @@ struct Ledger {
     is_shipping_down: bool,
     has_no_shipping_worker: bool,
     has_parcel_left: bool,
+    /// Whether the provider's response to the first charge is lost.
+    loses_response: bool,
 }
 
 impl Ledger {
@@ -55,7 +60,14 @@ impl Ledger {
 
 impl Partners for Ledger {
     async fn charge(&self, _request_id: Uuid, _cents: u64) -> rpcnet::Result<u64> {
-        self.add("charge").await;
+        if self.effects().is_empty() {
+            self.add("charge").await;
+            if self.loses_response {
+                return Err("the provider has timed out".into());
+            }
+        } else {
+            assert!(self.loses_response, "the card is charged twice");
+        }
         Ok(17)
     }
 
@@ -250,6 +262,20 @@ async fn an_outage_of_shipping_delays_no_refund() -> rpcnet::Result<()> {
         sleep(Duration::from_secs(15)).await;
         assert_eq!(ledger.effects(), ["charge", "mail", "refund"], "{cancel_after_ms} ms, {has_no_worker}");
     }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_charge_whose_provider_has_timed_out_is_refunded() -> rpcnet::Result<()> {
+    let (cluster, ledger) = (TestCluster::new(1), Ledger { loses_response: true, ..Ledger::default() });
+    let (web, id) = (start_shop(&cluster, &ledger).await?, cluster.request_id());
+
+    CheckoutClient::new(web.client()).start().place(id, 500).await?;
+    sleep(Duration::from_millis(500)).await;
+    RequestsClient::new(web.client(), "Checkout").cancel(id).await?;
+
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(ledger.effects(), ["charge", "refund"]);
     Ok(())
 }
 
