@@ -1,8 +1,8 @@
 //! Checks at the start the settings of PostgreSQL and the rights of its user, so that an error names the missing one.
 
-use sqlx::{AssertSqlSafe, Executor, PgConnection, Row, postgres::PgRow};
+use sqlx::{Executor, PgConnection, Row, postgres::PgRow};
 
-use crate::{error::DatabaseError, schema::Schema};
+use crate::error::DatabaseError;
 
 const VERSION_MIN: i32 = 13;
 
@@ -38,8 +38,8 @@ pub(crate) fn check_encoding(server_encoding: &str) -> Result<(), DatabaseError>
 }
 
 /// Returns the query for the rights that the user lacks. It needs none itself, and skips the objects that do not exist.
-pub(crate) fn missing_rights_sql(part: &Schema, schema: &str) -> String {
-    let needed = [("versions", "SELECT")].into_iter().chain(part.rights.iter().copied());
+pub(crate) fn missing_rights_sql(rights: &[(&str, &str)], schema: &str) -> String {
+    let needed = [("versions", "SELECT")].into_iter().chain(rights.iter().copied());
     let needed = Vec::from_iter(needed.map(|(table, rights)| format!("('{table}', '{rights}')"))).join(", ");
 
     format!(
@@ -54,28 +54,18 @@ pub(crate) fn missing_rights_sql(part: &Schema, schema: &str) -> String {
     )
 }
 
-/// Returns an error unless the row of [`missing_rights_sql`] shows all rights that `part` needs.
-pub(crate) fn check_rights_in(row: &PgRow, part: &Schema, schema: &str) -> Result<(), DatabaseError> {
+/// Returns an error unless the row of [`missing_rights_sql`] shows all rights, also on the functions that the SQL of `steps` names.
+pub(crate) fn check_rights(row: &PgRow, steps: &[&str], schema: &str) -> Result<(), DatabaseError> {
     let mut missing = Vec::new();
     if !row.try_get::<bool, _>("has_usage")? {
         missing.push(format!("USAGE on the schema {schema}"));
     }
     missing.extend(row.try_get::<Vec<String>, _>("tables")?);
 
-    let is_needed = |name: &String| part.steps.iter().any(|step| step.contains(&format!("rpcnet.{name}(")));
+    let is_needed = |name: &String| steps.iter().any(|step| step.contains(&format!("rpcnet.{name}(")));
     if row.try_get::<Vec<String>, _>("functions")?.iter().any(is_needed) {
         missing.push(format!("EXECUTE on all functions in the schema {schema}"));
     }
 
     if missing.is_empty() { Ok(()) } else { Err(DatabaseError::MissingRights(missing)) }
-}
-
-/// Runs both of these on a connection.
-pub(crate) async fn check_rights(
-    connection: &mut PgConnection,
-    part: &Schema,
-    schema: &str,
-) -> Result<(), DatabaseError> {
-    let row = connection.fetch_one(AssertSqlSafe(missing_rights_sql(part, schema))).await?;
-    check_rights_in(&row, part, schema)
 }

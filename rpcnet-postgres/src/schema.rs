@@ -74,7 +74,11 @@ END IF;
     ) -> Result<(), DatabaseError> {
         let supported = self.steps.len() as i32;
         requirements::check_server(connection).await?;
-        requirements::check_rights(connection, self, schema).await?;
+
+        let rights = connection
+            .fetch_one(AssertSqlSafe(requirements::missing_rights_sql(self.rights, schema)))
+            .await?;
+        requirements::check_rights(&rights, self.steps, schema)?;
 
         if self.installed_version(connection, schema).await? < supported {
             // At a stricter level, the script would not see the work of the process for which it has waited.
@@ -102,8 +106,8 @@ END IF;
         let supported = self.steps.len() as i32;
         let read_version = self.version_sql(schema);
 
-        let rights = connections.run(&requirements::missing_rights_sql(self, schema), timeout).await?;
-        requirements::check_rights_in(&rights, self, schema)?;
+        let rights = connections.run(&requirements::missing_rights_sql(self.rights, schema), timeout).await?;
+        requirements::check_rights(&rights, self.steps, schema)?;
 
         let mut found: i32 = connections.run(&read_version, timeout).await?.try_get(0)?;
         if found < supported {
