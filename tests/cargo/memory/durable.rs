@@ -10,10 +10,16 @@ const MESSAGE_BYTES: usize = 15_000_000;
 trait Orders {
     #[rpc(durable)]
     async fn place(&self, request_id: Uuid, note: String, flags: Vec<bool>) -> rpcnet::Result<()>;
+
+    async fn check(&self, request_id: Uuid, note: String, flags: Vec<bool>) -> rpcnet::Result<()>;
 }
 
 impl Orders for () {
     async fn place(&self, _request_id: Uuid, _note: String, _flags: Vec<bool>) -> rpcnet::Result<()> {
+        Ok(())
+    }
+
+    async fn check(&self, _request_id: Uuid, _note: String, _flags: Vec<bool>) -> rpcnet::Result<()> {
         Ok(())
     }
 }
@@ -30,15 +36,23 @@ async fn check_refusals() {
 
     // In JSON, each character and each flag takes six bytes.
     for (characters, flags) in [(MESSAGE_BYTES, 0), (0, MESSAGE_BYTES / 10), (175_000, 0)] {
-        let (note, flags) = ("\u{1}".repeat(characters), vec![false; flags]);
-        let message_bytes = note.len() + flags.len();
+        let arguments = || ("\u{1}".repeat(characters), vec![false; flags]);
 
-        ALLOCATOR.reset_peak_usage();
-        let before = ALLOCATOR.current_usage();
-        let error = orders.place(Uuid::new_v4(), note, flags).await.unwrap_err();
-        let bytes = ALLOCATOR.peak_usage() - before;
+        // Each keyed call decodes its arguments, and compares them with those of its record.
+        let (note, flags) = arguments();
+        let (checked, usual_bytes) = with_peak(orders.check(Uuid::new_v4(), note, flags)).await;
+        checked.unwrap();
 
-        assert_eq!(error.reason(), Some(Reason::MessageTooLarge));
-        assert!(bytes < 4 * message_bytes + (4 << 20), "{bytes} bytes for a message of {message_bytes}");
+        let (note, flags) = arguments();
+        let (placed, bytes) = with_peak(orders.place(Uuid::new_v4(), note, flags)).await;
+        assert_eq!(placed.unwrap_err().reason(), Some(Reason::MessageTooLarge));
+        assert!(bytes < usual_bytes + (4 << 20), "{bytes} bytes, and {usual_bytes} for a keyed call");
     }
+}
+
+/// Returns the result of a call, and the most memory that it has added.
+async fn with_peak<T>(call: impl Future<Output = T>) -> (T, usize) {
+    ALLOCATOR.reset_peak_usage();
+    let before = ALLOCATOR.current_usage();
+    (call.await, ALLOCATOR.peak_usage() - before)
 }
