@@ -350,7 +350,12 @@ async fn an_undo_that_misses_a_step_or_a_field_waits_for_one_that_knows_it() {
 
 #[tokio::test(start_paused = true)]
 async fn an_order_is_undone_if_the_attribute_was_added_or_rolled_back_after_its_start() {
-    let (mut shop, requests) = Shop::secured_with_open_order().await;
+    let mut shop = Shop::secured().await;
+    shop.set_warehouse_down(true);
+    shop.deploy(order_with_call).await;
+    shop.assert_continued(5).await;
+
+    let requests = shop.requests_as(OPERATOR).await;
     shop.deploy_with_undo(order_with_call, refund).await;
     sleep(2 * MINUTE).await;
 
