@@ -47,9 +47,8 @@ pub(super) fn write(folder: &Path, files: &[(&str, String)], changes: &mut Chang
     let compose_files =
         OTHER_COMPOSE_FILES.map(|name| folder.join(name)).into_iter().filter(|path| exists(path));
 
-    // A workspace cannot exclude a package below one of its members.
     let conflicts = created.iter().filter_map(|(name, _)| find_conflict(folder, name));
-    let conflicts = conflicts.chain(compose_files).chain(packages_below(&folder.join("api")));
+    let conflicts = conflicts.chain(compose_files);
     let mut conflicts = Vec::from_iter(conflicts.map(|path| path.display().to_string()));
     conflicts.sort();
     conflicts.dedup();

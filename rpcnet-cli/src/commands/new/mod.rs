@@ -6,6 +6,7 @@
 mod changes;
 mod folder;
 mod git_url;
+mod images;
 mod manifest;
 mod project;
 mod source;
@@ -68,7 +69,7 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let readme = folder::readme_name(&project.folder);
     let files =
         template::files(variant, readme, &values::values(&project, &source, workspace.as_ref(), readme));
-    write(&project, &source, variant, workspace.as_mut(), excluding, &files)
+    write(&project, &source, variant, workspace.as_mut(), &excluding, &files)
         .map_err(|error| format!("nothing was written: {error}"))?;
 
     let (name, folder) = (&project.name, shell_word(typed_folder));
@@ -93,7 +94,7 @@ fn write(
     source: &Source,
     variant: Variant,
     workspace: Option<&mut Workspace>,
-    mut excluding: Vec<Workspace>,
+    excluding: &[Workspace],
     files: &[(&str, String)],
 ) -> Result<(), String> {
     if let Some(workspace) = &workspace {
@@ -102,14 +103,21 @@ fn write(
             workspace.check_room_for_sqlx()?;
         }
     }
-    excluding.retain(|other| other.check_readable().is_ok());
+
+    // A pattern of members can match a new folder above an excluded project, and no workspace can exclude a package below a member.
+    let mut neighbours = folder::packages_below(&project.real_folder);
+    neighbours.extend(excluding.iter().map(|other| other.root().to_owned()));
+    neighbours.retain(|folder| workspace::check_readable(folder).is_ok());
 
     let mut changes = Changes::default();
     folder::write(&project.folder, files, &mut changes)?;
+    for above in workspace.as_deref().into_iter().chain(excluding) {
+        images::hide_secrets(above.root(), &above.member(), &mut changes)?;
+    }
     if let Some(workspace) = workspace {
         workspace.add(source.folder(project).as_deref(), &mut changes)?;
     }
-    excluding.iter().try_for_each(Workspace::check_readable)?;
+    neighbours.iter().try_for_each(|folder| workspace::check_readable(folder))?;
 
     changes.keep();
     Ok(())

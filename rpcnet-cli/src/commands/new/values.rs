@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::Path};
 
 use super::{
-    folder,
+    folder, images,
     manifest::{toml_string, with_slashes},
     project::Project,
     source::Source,
@@ -47,7 +47,7 @@ fn exclusion(project: &Project, source: &Source) -> String {
     if entries.is_empty() { String::new() } else { format!("\nexclude = [{}]", entries.join(", ")) }
 }
 
-fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [(&'static str, String); 8] {
+fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [(&'static str, String); 9] {
     let (name, root) = (&project.name, workspace.way_to_root());
 
     let keys = workspace.inherited_keys();
@@ -62,7 +62,8 @@ fn member_values(project: &Project, source: &Source, workspace: &Workspace) -> [
         ("rpcnet-from-api", source.dependency("rpcnet", Path::new(".."))),
         ("target", format!("{root}/target")),
         ("root", root),
-        ("ignored", workspace.lines_ignored_by_images()),
+        ("ignored", images::ignored_lines(workspace.root())),
+        ("member", workspace.member()),
         // YAML has the same escapes.
         ("containerfile", toml_string(&format!("{}/Containerfile", workspace.member()))),
         ("packages", format!(" -p {name} -p {name}-api")),

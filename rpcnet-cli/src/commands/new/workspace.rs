@@ -10,7 +10,6 @@ use serde::Deserialize;
 
 use super::{
     changes::Changes,
-    folder::with_missing_lines,
     manifest::{Manifest, toml_string, with_slashes},
     project::Project,
 };
@@ -76,23 +75,6 @@ impl Workspace {
         Ok((None, excluding))
     }
 
-    /// Fails if cargo cannot read the workspace. A pattern of its members can match a new folder above an excluded project.
-    pub(super) fn check_readable(&self) -> Result<(), String> {
-        self.packages().map(drop).map_err(|problem| {
-            format!(
-                "the project would break {}; choose another folder\n{problem}",
-                self.manifest_path().display()
-            )
-        })
-    }
-
-    /// Returns the lines of the workspace's `.dockerignore`.
-    pub(super) fn lines_ignored_by_images(&self) -> String {
-        let bytes = fs::read(self.root.join(".dockerignore")).unwrap_or_default();
-        let text = String::from_utf8_lossy(&bytes);
-        text.trim_start_matches('\u{feff}').lines().flat_map(|line| [line, "\n"]).collect()
-    }
-
     /// Fails if the lock file has a version of `libsqlite3-sys` that sqlx does not accept. Its migrations bring that package into the
     /// resolution, and a workspace can have only one version of it.
     pub(super) fn check_room_for_sqlx(&self) -> Result<(), String> {
@@ -108,6 +90,10 @@ impl Workspace {
             )),
             _ => Ok(()),
         }
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
     }
 
     /// Returns the path from the root to the project.
@@ -132,7 +118,7 @@ impl Workspace {
     /// Fails if a member has a package, a library or a program with one of the project's names.
     pub(super) fn check_names(&self, project: &Project) -> Result<(), String> {
         // Cargo cannot read a workspace whose `members` already name the project's folder. Then `add` finds a repeated package.
-        let packages = self.packages().unwrap_or_default();
+        let packages = packages(&self.root).unwrap_or_default();
         let own = [project.name.clone(), format!("{}-api", project.name), project.library()];
 
         for package in &packages {
@@ -161,13 +147,6 @@ impl Workspace {
             && !self.excludes(rpcnet)
         {
             self.add_entry("exclude", &with_slashes(inside), changes)?;
-        }
-
-        // The other images of the workspace must not get the project's secrets.
-        let ignore_file = self.root.join(".dockerignore");
-        if ignore_file.is_file() {
-            let lines = format!("/{0}/secrets\n/{0}/.env", self.member());
-            changes.edit(&ignore_file, |original| with_missing_lines(original, &lines))?;
         }
 
         // A pattern such as `services/*` can already match.
@@ -217,7 +196,7 @@ impl Workspace {
         let is_project =
             |package: &Package| package.manifest_path.canonicalize().is_ok_and(|path| path == manifest);
 
-        let problem = match self.packages() {
+        let problem = match packages(&self.root) {
             Ok(packages) if packages.iter().any(is_project) => return Ok(()),
             Ok(_) => "cargo does not list it as a member".to_owned(),
             Err(error) => error,
@@ -228,24 +207,33 @@ impl Workspace {
         ))
     }
 
-    /// Returns the members. Cargo needs no network for that, and writes no file.
-    fn packages(&self) -> Result<Vec<Package>, String> {
-        let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args(["metadata", "--no-deps", "--offline", "--format-version=1", "--color=never", "--quiet"]);
-
-        let output =
-            cargo.current_dir(&self.root).output().map_err(|error| format!("cannot run cargo: {error}"))?;
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
-        }
-
-        let metadata = serde_json::from_slice::<Metadata>(&output.stdout);
-        Ok(metadata.map_err(|error| format!("cannot read the output of `cargo metadata`: {error}"))?.packages)
-    }
-
     fn manifest_path(&self) -> PathBuf {
         self.root.join("Cargo.toml")
     }
+}
+
+/// Fails if cargo cannot read the package or the workspace in this folder.
+pub(super) fn check_readable(folder: &Path) -> Result<(), String> {
+    packages(folder).map(drop).map_err(|problem| {
+        format!(
+            "the project would break {}; choose another folder\n{problem}",
+            folder.join("Cargo.toml").display()
+        )
+    })
+}
+
+/// Returns the members. Cargo needs no network for that, and writes no file.
+fn packages(folder: &Path) -> Result<Vec<Package>, String> {
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["metadata", "--no-deps", "--offline", "--format-version=1", "--color=never", "--quiet"]);
+
+    let output = cargo.current_dir(folder).output().map_err(|error| format!("cannot run cargo: {error}"))?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+    }
+
+    let metadata = serde_json::from_slice::<Metadata>(&output.stdout);
+    Ok(metadata.map_err(|error| format!("cannot read the output of `cargo metadata`: {error}"))?.packages)
 }
 
 fn is_same_crate(first: &str, second: &str) -> bool {

@@ -87,14 +87,9 @@ fn a_clone_whose_name_is_invalid_for_a_package_needs_another_one() {
 #[test]
 fn the_error_names_each_real_conflict() {
     let (_parent, clone) = fresh_clone("shop");
-    for file in [
-        "Cargo.toml",
-        "src/main.rs",
-        "README.rpcnet.md",
-        "migrations/0001_users.sql",
-        "docker-compose.yml",
-        "api/client/Cargo.toml",
-    ] {
+    for file in
+        ["Cargo.toml", "src/main.rs", "README.rpcnet.md", "migrations/0001_users.sql", "docker-compose.yml"]
+    {
         write(&clone, file, "mine");
     }
 
@@ -105,7 +100,6 @@ fn the_error_names_each_real_conflict() {
         "README.rpcnet.md",
         "migrations",
         "docker-compose.yml",
-        "client",
     ];
     assert_refused(&clone, &[".", "--postgres"], &texts);
 }

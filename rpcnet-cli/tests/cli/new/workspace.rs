@@ -316,7 +316,10 @@ fn no_image_of_the_workspace_gets_files_that_another_one_ignores() {
         read(root.path(), ".dockerignore"),
         "*.pem\r\n.aws\r\n/services/shop/secrets\r\n/services/shop/.env\r\n"
     );
-    assert!(read(root.path(), "services/shop/Containerfile.dockerignore").contains("\n*.pem\n.aws\n/.git\n"));
+    assert!(
+        read(root.path(), "services/shop/Containerfile.dockerignore")
+            .contains("\n*.pem\n.aws\n!/services/shop/Cargo.toml\n")
+    );
 }
 
 #[test]
@@ -340,4 +343,29 @@ fn the_variant_with_postgres_needs_a_version_of_sqlite_that_sqlx_accepts() {
 
     write(root.path(), "Cargo.lock", lock("0.30.1"));
     new(root.path(), &["services/shop", "--postgres", "--git", URL]).expect(0, &[]);
+}
+
+#[test]
+fn the_existing_images_ignore_the_secrets_of_a_member_and_of_an_excluded_project() {
+    for exclusion in ["", "exclude = ['services/shop']\n"] {
+        for (existing, changed) in [("Dockerfile", ".dockerignore"), (".containerignore", ".containerignore")]
+        {
+            let root = workspace(&format!("{PATTERN}{exclusion}"));
+            write(root.path(), existing, "");
+            add_shop(root.path());
+
+            assert_eq!(read(root.path(), changed), "/services/shop/secrets\n/services/shop/.env\n");
+        }
+    }
+}
+
+#[test]
+fn a_package_below_a_new_member_must_stay_readable() {
+    let root = workspace(&format!("{LIST}exclude = ['shop/tool']\n"));
+    add_package(root.path(), "shop/tool", "tool", "");
+    assert_refused(root.path(), &["shop"], &["would break", "tool"]);
+
+    let clone = tempfile::tempdir().unwrap();
+    add_package(clone.path(), "shop/api/client", "client", "");
+    assert_refused(clone.path(), &["shop"], &["would break", "client"]);
 }
