@@ -155,7 +155,8 @@ fn reports_the_location_of_an_error_in_the_security_file() {
         &["`*x` is not a valid identity pattern"],
     );
     assert_load_error(&tls.replace("tls.key", "hunter2"), &["<hidden: `key` needs a path"]);
-    assert_load_error(&format!("{tls}servers = 'hunter2'"), &["line 5: invalid type, expected a sequence"]);
+    assert_load_error(&format!("{tls}servers = 7"), &["line 5: expected a string, or a list of strings"]);
+    assert_load_error(&format!("gossip = 'hunter2'\n{tls}"), &["line 1: invalid type, expected"]);
     assert_load_error(&format!("{tls}[gossip]\nkeys = 'other.keys'\n"), &["other.keys"]);
     assert_load_error(
         &format!("{tls}[gossip]\nkeys = 'gossip.keys'\n").replace("tls.key", "gossip.keys"),
