@@ -66,7 +66,7 @@ pub(super) struct Requests {
     installed: OnceCell<()>,
     unflushed: FunctionCalls,
     search: Mutex<Search>,
-    /// The changes of operators that may wait for a locked request. Each one holds a connection meanwhile.
+    /// Limits the cancels and retries that wait for a locked request, because each wait occupies one of the connections.
     lock_waits: Semaphore,
 }
 

@@ -20,11 +20,13 @@ use crate::{
 /// The least timeout of these statements. They read each open request, and a cancel waits for a commit.
 const TIMEOUT_MIN: Duration = Duration::from_secs(8);
 
-/// The waits of a change for the locks of its request: the first one, and the one that needs a permit.
+/// The time for which each cancel or retry may wait for the locks of its request.
 const SHORT_LOCK_WAIT: Duration = Duration::from_millis(10);
+
+/// The time for which it may wait with a permit of `lock_waits`.
 const LOCK_WAIT: Duration = Duration::from_secs(4);
 
-/// The wait for that permit between two short ones for the locks.
+/// The time for which it waits for such a permit, before it tries the locks again.
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
 /// The age beyond which a filter matches nothing. A longer one would overflow a timestamp.

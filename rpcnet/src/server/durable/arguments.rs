@@ -24,7 +24,8 @@ const MEASURED_BYTES_MIN: usize = 32 << 10;
 pub(super) fn to_json(method: &MethodLayout, request: &ReceivedRequest) -> Result<String, Status> {
     let message = &request.payload;
 
-    // In another codec, a message can omit so many defaults that only its stored form fits.
+    // A message in JSON or in the named codec can omit fields with defaults, and is then stored without them. So a small one can fit
+    // although its whole JSON does not.
     let bytes_min = if Codec::of_message(message) == Codec::Bincode { MEASURED_BYTES_MIN } else { BYTES_MAX };
     if message.len() > bytes_min
         && request.unknown_field_error().is_none()

@@ -31,7 +31,8 @@ use crate::{
 /// The number of calls of each method that use the store at once. A list reads many rows, and must leave connections to the requests.
 const CONCURRENT_CALLS_MAX: usize = 1;
 
-/// The time after which a change lets the next one start. It then waits for a lock or a run, which must delay only its own request.
+/// The time after which a change lets the next one start. Suppose that a cancel waits 4 s for a locked request: the cancels of other
+/// requests must not wait with it.
 const TURN_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum size of the arguments of these methods. Their names become a query.
