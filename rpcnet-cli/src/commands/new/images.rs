@@ -8,16 +8,21 @@ use super::{changes::Changes, folder::with_missing_lines};
 const IGNORE_FILES: [&str; 4] =
     [".containerignore", ".dockerignore", "Containerfile.dockerignore", "Dockerfile.dockerignore"];
 
-/// Returns the rules that apply to each image of a root.
+/// Returns the rules that apply to each image of a root: those for Podman, and then those for Docker.
 pub(super) fn ignored_lines(root: &Path) -> String {
-    let bytes = IGNORE_FILES[..2].iter().find_map(|name| fs::read(root.join(name)).ok()).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    text.trim_start_matches('\u{feff}').lines().flat_map(|line| [line, "\n"]).collect()
+    let mut lines = String::new();
+
+    for bytes in IGNORE_FILES[..2].iter().filter_map(|name| fs::read(root.join(name)).ok()) {
+        let text = String::from_utf8_lossy(&bytes);
+        lines.extend(text.trim_start_matches('\u{feff}').lines().flat_map(|line| [line, "\n"]));
+    }
+    lines
 }
 
-/// Lets the existing images of a root ignore the secrets of the project at this path below it.
+/// Lets the existing images of a root ignore the secrets of the project at this path below it, which is empty for the root itself.
 pub(super) fn hide_secrets(root: &Path, project: &str, changes: &mut Changes) -> Result<(), String> {
-    let lines = format!("/{project}/secrets\n/{project}/.env\n");
+    let prefix = if project.is_empty() { String::new() } else { format!("/{project}") };
+    let lines = format!("{prefix}/secrets\n{prefix}/.env\n");
     let has = |name: &&str| root.join(name).is_file();
 
     for name in IGNORE_FILES.into_iter().filter(has) {

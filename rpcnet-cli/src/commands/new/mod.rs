@@ -110,6 +110,7 @@ fn write(
     neighbours.retain(|folder| workspace::check_readable(folder).is_ok());
 
     let mut changes = Changes::default();
+    images::hide_secrets(&project.folder, "", &mut changes)?;
     folder::write(&project.folder, files, &mut changes)?;
     for above in workspace.as_deref().into_iter().chain(excluding) {
         images::hide_secrets(above.root(), &above.member(), &mut changes)?;

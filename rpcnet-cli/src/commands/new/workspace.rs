@@ -15,8 +15,23 @@ use super::{
 };
 use crate::output;
 
-/// The keys of `[package]` that a member does not inherit. The code needs its edition and its compiler, and no registry has RpcNet.
-const OWN_KEYS: [&str; 3] = ["edition", "rust-version", "publish"];
+/// The keys of `[package]` that a member inherits. Cargo also permits `edition`, `rust-version` and `publish`. But the code needs its
+/// edition and its compiler, and no registry has RpcNet.
+const INHERITED_KEYS: [&str; 13] = [
+    "authors",
+    "categories",
+    "description",
+    "documentation",
+    "exclude",
+    "homepage",
+    "include",
+    "keywords",
+    "license",
+    "license-file",
+    "readme",
+    "repository",
+    "version",
+];
 
 const SQLITE_MINOR_MIN: u32 = 30;
 
@@ -67,7 +82,7 @@ impl Workspace {
             if workspace.manifest.get("workspace").is_none() {
                 continue;
             }
-            if !workspace.excludes(&project.real_folder) {
+            if !workspace.leaves_out(&project.real_folder) {
                 return Ok((Some(workspace), excluding));
             }
             excluding.push(workspace);
@@ -108,7 +123,7 @@ impl Workspace {
 
     /// Returns the keys of `[package]` that the project inherits, as with `cargo new`.
     pub(super) fn inherited_keys(&self) -> Vec<&str> {
-        self.manifest.package_keys().filter(|key| !OWN_KEYS.contains(key)).collect()
+        self.manifest.package_keys().filter(|key| INHERITED_KEYS.contains(key)).collect()
     }
 
     pub(super) fn has_lints(&self) -> bool {
@@ -169,6 +184,12 @@ impl Workspace {
                  [workspace]",
             );
         }
+    }
+
+    /// Returns whether a project with its own workspace can be in this folder. Unlike in cargo, a member above it does not count.
+    fn leaves_out(&self, folder: &Path) -> bool {
+        let paths = |list| self.manifest.entries(list).map(|entry| self.root.join(entry));
+        paths("exclude").any(|path| folder.starts_with(path)) && paths("members").all(|path| path != folder)
     }
 
     /// As in cargo, both lists contain the starts of paths here, and `members` has priority.

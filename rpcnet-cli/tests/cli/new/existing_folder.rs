@@ -47,15 +47,24 @@ fn an_ignore_file_gets_only_its_missing_lines() {
 
     for (before, after) in cases {
         let folder = tempfile::tempdir().unwrap();
-        let files = ["shop/.gitignore", "shop/.dockerignore"];
-        for file in files {
-            write(folder.path(), file, before);
-        }
+        write(folder.path(), "shop/.gitignore", before);
 
         new(folder.path(), &["shop", "--git", URL]).expect(0, &[]);
-        for file in files {
-            assert_eq!(fs::read(folder.path().join(file)).unwrap(), after);
-        }
+        assert_eq!(fs::read(folder.path().join("shop/.gitignore")).unwrap(), after);
+    }
+}
+
+#[test]
+fn each_ignore_file_of_an_image_gets_the_secrets() {
+    let (_parent, clone) = fresh_clone("shop");
+    let files = [".containerignore", ".dockerignore", "Containerfile.dockerignore"];
+    for file in files {
+        write(&clone, file, "*.pem\n/target");
+    }
+
+    new(&clone, &[".", "--git", URL]).expect(0, &[]);
+    for file in files {
+        assert_eq!(read(&clone, file), "*.pem\n/target\n/secrets\n/.env\n");
     }
 }
 

@@ -148,6 +148,7 @@ fn an_excluded_project_and_one_below_a_plain_package_are_their_own_workspace() {
     let manifests = [
         format!("{PATTERN}exclude = [\"services/shop\"]\n"),
         format!("{LIST}exclude = [\"./services/\"]\n"),
+        format!("{ROOT_PACKAGE}[workspace]\nmembers = [\".\"]\nexclude = [\"services/shop\"]\n"),
         ROOT_PACKAGE.to_owned(),
     ];
 
@@ -166,7 +167,7 @@ fn an_excluded_project_and_one_below_a_plain_package_are_their_own_workspace() {
 fn a_member_inherits_as_with_cargo_new_but_keeps_its_edition_and_compiler() {
     let root = workspace(&format!(
         "{PATTERN}[workspace.package]\nversion = '2.1.0'\nlicense = 'MIT'\nedition = '2018'\nrust-version = '1.60'\n\
-         publish = true\n[workspace.lints.rust]\nunused_must_use = 'deny'\n"
+         publish = true\nname = 'unused'\n[workspace.lints.rust]\nunused_must_use = 'deny'\n"
     ));
     add_shop(root.path());
 
@@ -310,6 +311,7 @@ fn the_readme_and_the_image_of_a_member_use_the_workspace() {
 fn no_image_of_the_workspace_gets_files_that_another_one_ignores() {
     let root = workspace(PATTERN);
     write(root.path(), ".dockerignore", "*.pem\r\n.aws");
+    write(root.path(), ".containerignore", "*.key");
     add_shop(root.path());
 
     assert_eq!(
@@ -318,7 +320,7 @@ fn no_image_of_the_workspace_gets_files_that_another_one_ignores() {
     );
     assert!(
         read(root.path(), "services/shop/Containerfile.dockerignore")
-            .contains("\n*.pem\n.aws\n!/services/shop/Cargo.toml\n")
+            .contains("\n*.key\n*.pem\n.aws\n!/services/shop/Cargo.toml\n")
     );
 }
 
