@@ -7,17 +7,28 @@ use std::{
 
 use sqlx::postgres::PgConnectOptions;
 
+/// The folders that the usual builds of libpq have as their default.
+const DEFAULT_SOCKET_FOLDERS: [&str; 4] = ["/var/run/postgresql", "/run/postgresql", "/private/tmp", "/tmp"];
+
 /// Sets the password of the first matching line, in the files that sqlx reads.
 pub(super) fn add_password(options: PgConnectOptions) -> PgConnectOptions {
     let port = options.get_port().to_string();
-    let login =
-        [options.get_host(), &port, options.get_database().unwrap_or_default(), options.get_username()];
+    let database = options.get_database().unwrap_or(options.get_username());
+    let logins =
+        Vec::from_iter(host_names(&options).map(|host| [host, &port, database, options.get_username()]));
+    let password_of = |line: &str| logins.iter().find_map(|login| password_in(line, *login));
 
     let mut files = env::var_os("PGPASSFILE").map(PathBuf::from).into_iter().chain(default_file());
-    match files.find_map(|path| read(&path)?.lines().find_map(|line| password_in(line, login))) {
+    match files.find_map(|path| read(&path)?.lines().find_map(password_of)) {
         Some(password) => options.password(&password),
         None => options,
     }
+}
+
+/// Returns the names by which a line can mean the host. In libpq, `localhost` also means the default socket.
+fn host_names(options: &PgConnectOptions) -> impl Iterator<Item = &str> {
+    let host = options.get_socket().and_then(|folder| folder.to_str()).unwrap_or(options.get_host());
+    [host].into_iter().chain(DEFAULT_SOCKET_FOLDERS.contains(&host).then_some("localhost"))
 }
 
 fn default_file() -> Option<PathBuf> {
@@ -59,6 +70,18 @@ fn password_in(line: &str, login: [&str; 4]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_socket_has_the_name_of_its_folder() {
+        let names = |folder| {
+            host_names(&PgConnectOptions::new_without_pgpass().host("db").socket(folder))
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+
+        assert_eq!(names("/cloudsql/shop"), "/cloudsql/shop");
+        assert_eq!(names("/var/run/postgresql"), "/var/run/postgresql localhost");
+    }
 
     #[test]
     fn a_line_matches_with_wildcards_and_escapes() {

@@ -67,7 +67,7 @@ pub(super) fn select_mode(
 ) -> Result<PgConnectOptions, DatabaseError> {
     // libpq uses no TLS there.
     if options.get_socket().is_some() || options.get_host().starts_with('/') {
-        return Ok(options);
+        return Ok(options.ssl_mode(PgSslMode::Disable));
     }
     let (roots, is_remote) = (roots_of(&options), is_remote(&options));
 
@@ -203,8 +203,8 @@ mod tests {
             ("localhost/orders?hostaddr=10.0.0.7", "VerifyFull"),
             ("db/orders#a?sslmode=disable", "VerifyFull"),
             ("db/orders?hostaddr=127.0.0.1", "Prefer"),
-            ("db/orders?host=/run/postgresql", "Prefer"),
-            ("%2Frun%2Fpostgresql/orders", "Prefer"),
+            ("db/orders?host=/run/postgresql&sslmode=require", "Disable"),
+            ("%2Frun%2Fpostgresql/orders", "Disable"),
             ("db/orders?sslmode=prefer", "Prefer"),
             ("db/orders?ssl-mode=disable", "Disable"),
         ] {
@@ -222,7 +222,7 @@ mod tests {
             ("db/orders?sslmode=require&ssl-ca=FILE", "VerifyFull"),
             ("db,localhost/orders?sslrootcert=FILE", "VerifyFull VerifyCa"),
             ("db/orders?sslmode=verify-ca&sslrootcert=FILE", "VerifyCa"),
-            ("db/orders?sslrootcert=FILE&host=/run/postgresql", "Prefer"),
+            ("db/orders?sslrootcert=FILE&host=/run/postgresql", "Disable"),
             ("db/orders?sslmode=disable&sslrootcert=missing", "Disable"),
         ] {
             assert_eq!(modes(rest, Prefer), expected, "{rest}");

@@ -81,7 +81,7 @@ pub(super) fn parse(
 
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |index| index + 1));
-    let listed_hosts = take_host_list(&mut url)?;
+    let listed_hosts = take_host_list(&mut url, hosts)?;
     take_libpq_parameters(&mut url)?;
 
     let has_password = login.split_once(':').is_some_and(|(_, password)| password != "@")
@@ -193,12 +193,17 @@ fn invalid_parameter(name: &str) -> DatabaseError {
 }
 
 /// Converts the parameters `host=a,b&port=1,2` to `a:1,b:2`. Leaves a single host to sqlx.
-fn take_host_list(url: &mut StoreUrl<'_>) -> Result<Option<String>, DatabaseError> {
+///
+/// Without `port`, they get the ports of `replaced`, which are the hosts before the path.
+fn take_host_list(url: &mut StoreUrl<'_>, replaced: &str) -> Result<Option<String>, DatabaseError> {
     let Some(hosts) = url.get("host").filter(|hosts| hosts.contains(',')) else { return Ok(None) };
     url.take("host");
 
-    let ports = url.take("port").unwrap_or_default();
-    let ports: Vec<_> = ports.split(',').collect();
+    let stated_ports = url.take("port");
+    let ports: Vec<_> = match &stated_ports {
+        Some(ports) => ports.split(',').collect(),
+        None => replaced.split(',').map(port_of).collect(),
+    };
     if ports.len() != 1 && ports.len() != hosts.split(',').count() {
         return Err(DatabaseError::Url("give `port` one value, or one for each `host`".to_owned()));
     }
@@ -208,6 +213,14 @@ fn take_host_list(url: &mut StoreUrl<'_>) -> Result<Option<String>, DatabaseErro
         false => format!("{}:{port}", host.replace('/', "%2F").replace(':', "%3A")),
     };
     Ok(Some(hosts.split(',').zip(ports.iter().cycle()).map(address).collect::<Vec<_>>().join(",")))
+}
+
+/// Returns an empty text for an address without a port, such as `[::1]`.
+fn port_of(address: &str) -> &str {
+    match address.rsplit_once(':') {
+        Some((_, port)) if !port.ends_with(']') => port,
+        _ => "",
+    }
 }
 
 #[cfg(test)]
@@ -274,6 +287,14 @@ mod tests {
 
         let hosts = parse(StoreUrl::new(&format!("postgresql://app@/orders?host={socket},::1"))).unwrap();
         assert_eq!((hosts[0].get_socket().unwrap().to_str(), hosts[1].get_host()), (Some(socket), "[::1]"));
+    }
+
+    #[test]
+    fn a_list_of_hosts_gets_the_port_before_the_path() {
+        for (address, port) in [(":6432", 6432), ("db:6432", 6432), ("[::1]:6432", 6432), ("[::1]", 5432)] {
+            let hosts = parse(StoreUrl::new(&format!("postgresql://app@{address}/orders?host=a,b"))).unwrap();
+            assert_eq!(Vec::from_iter(hosts.iter().map(PgConnectOptions::get_port)), [port; 2], "{address}");
+        }
     }
 
     #[test]
