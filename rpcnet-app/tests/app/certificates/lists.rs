@@ -71,6 +71,24 @@ async fn the_list_of_a_new_root_revokes_the_certificates_of_the_earlier_one_with
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_list_with_the_name_or_the_key_of_an_earlier_one_replaces_it_without_a_warning() {
+    for changes_key in [false, true] {
+        let (site, renewed, warnings) = (Site::new(), Authority::new("first", None), Warnings::capture());
+        let (key, other_key) = (site.authority.0.key(), renewed.0.key());
+        let (earlier_name, later_key) =
+            if changes_key { ("first", other_key) } else { ("first of the site", key) };
+
+        site.set_lists(&[renewed.root(), current_list(earlier_name.into(), key, 3)]);
+        let server = site.serve(1).await;
+        site.set_lists(&[renewed.root(), current_list("first".into(), later_key, 3)]);
+        sleep(11 * SECOND).await;
+
+        assert_eq!(warnings.text(), "");
+        assert_revoked(site.tls(3), &server).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_list_of_an_authority_with_another_name_and_key_revokes_nothing() {
     let (site, other) = (Site::new(), Authority::new("second", None));
     site.set_lists(&[other.root(), current_list("second".into(), other.0.key(), 2)]);

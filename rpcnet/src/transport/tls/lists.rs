@@ -117,7 +117,7 @@ impl Lists {
             !list.signer.get().is_some_and(|signer| removed_roots.contains(signer)) && !self.replace(list)
         };
         let has_substitute =
-            |list: &Arc<List>| !self.unreadable.is_empty() || self.namesakes(list).next().is_some();
+            |list: &Arc<List>| !self.unreadable.is_empty() || self.relatives(list).next().is_some();
         let (mut kept, mut removed): (Vec<_>, Vec<_>) =
             previous.applied().filter(is_missing).cloned().partition(has_substitute);
         removed.extend(previous.removed.iter().filter(is_missing).cloned());
@@ -134,7 +134,7 @@ impl Lists {
             None => earlier.signer.get().is_none(),
         };
         let successors =
-            Vec::from_iter(self.namesakes(earlier).filter(has_same_signer).map(|list| &list.content));
+            Vec::from_iter(self.relatives(earlier).filter(has_same_signer).map(|list| &list.content));
 
         let is_listed = |serial: &Vec<u8>| successors.iter().any(|list| list.revoked.contains_key(serial));
         if earlier.content.revoked.keys().all(is_listed) {
@@ -148,9 +148,23 @@ impl Lists {
         self.unreadable.is_empty() && successors.iter().any(is_later_edition)
     }
 
-    /// Returns the current lists whose issuer has the same name as that of `other`.
-    fn namesakes<'a>(&'a self, other: &'a List) -> impl Iterator<Item = &'a Arc<List>> {
-        self.current.iter().filter(|list| list.content.issuer == other.content.issuer)
+    /// Returns the current lists whose issuer has the name or the key of that of `other`.
+    fn relatives<'a>(&'a self, other: &'a List) -> impl Iterator<Item = &'a Arc<List>> {
+        let has_same_key = |list: &List| {
+            list.signer.get().zip(other.signer.get()).is_some_and(|(one, other)| one.key == other.key)
+        };
+        self.current
+            .iter()
+            .filter(move |list| list.content.issuer == other.content.issuer || has_same_key(list))
+    }
+
+    /// Returns whether the current lists have each entry of an earlier one under its name, as after a change of the authority's key.
+    fn repeat_by_name(&self, earlier: &List) -> bool {
+        let namesakes = self.current.iter().filter(|list| list.content.issuer == earlier.content.issuer);
+
+        earlier.content.revoked.iter().all(|(serial, revoked_at)| {
+            namesakes.clone().any(|list| list.content.revoked.get(serial) >= Some(revoked_at))
+        })
     }
 
     fn applied(&self) -> impl Iterator<Item = &Arc<List>> {
@@ -207,10 +221,11 @@ impl Lists {
 
     pub(super) fn problems(&self) -> Vec<TlsProblem> {
         let unsigned = self.current.iter().filter(|list| list.signer.get().is_none());
+        let outdated = self.kept.iter().filter(|list| !self.repeat_by_name(list));
 
         let mut problems = self.unreadable.clone();
         problems.extend(unsigned.map(|list| TlsProblem::unknown_signer(&list.origin)));
-        problems.extend(self.kept.iter().map(|list| TlsProblem::outdated_list(&list.origin)));
+        problems.extend(outdated.map(|list| TlsProblem::outdated_list(&list.origin)));
         problems.extend(self.removed.iter().map(|list| TlsProblem::removed_list(&list.origin)));
         problems
     }
