@@ -6,8 +6,8 @@ use crate::error::DatabaseError;
 
 const VERSION_MIN: i32 = 13;
 
-/// Returns an error if no part of this crate can work with the server.
-pub(crate) async fn check_server(connection: &mut PgConnection) -> Result<(), DatabaseError> {
+/// Returns an error if the server is too old for each part of this crate.
+pub(crate) async fn check_version(connection: &mut PgConnection) -> Result<(), DatabaseError> {
     let query = "SELECT current_setting('server_version_num')::integer / 10000";
     match connection.fetch_one(query).await?.try_get(0)? {
         VERSION_MIN.. => Ok(()),

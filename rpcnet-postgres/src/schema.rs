@@ -73,7 +73,7 @@ END IF;
         schema: &str,
     ) -> Result<(), DatabaseError> {
         let supported = self.steps.len() as i32;
-        requirements::check_server(connection).await?;
+        requirements::check_version(connection).await?;
 
         let rights = connection
             .fetch_one(AssertSqlSafe(requirements::missing_rights_sql(self.rights, schema)))

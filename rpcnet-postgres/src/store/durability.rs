@@ -4,7 +4,7 @@ use rpcnet::workspace::MissingSetting;
 use sqlx::Row;
 
 use super::{PostgresSettings, database::Database};
-use crate::error::DatabaseError;
+use crate::error::{DENIED, DatabaseError};
 
 /// Neon turns `fsync` off, and never restarts from its local disk. A commit waits for its storage, which is the standby `walproposer`.
 const DELAYS_WRITES: &str = "\
@@ -45,8 +45,11 @@ pub(super) async fn check_configuration(
     }
 
     // This can be a read replica of a service that fails over to a copy of its disk. Such a service can also deny these views.
-    if database.run(HAS_ONLY_ASYNCHRONOUS_STANDBYS).await.is_ok_and(|row| matches!(row.try_get(0), Ok(true)))
-    {
+    let may_lose_writes = match database.run(HAS_ONLY_ASYNCHRONOUS_STANDBYS).await {
+        Err(error) if error.code() == Some(DENIED) => false,
+        row => row?.try_get(0)?,
+    };
+    if may_lose_writes {
         tracing::warn!(
             "`lossless=true` is set, and PostgreSQL has an asynchronous standby: if a failover can promote it, name it in \
              `synchronous_standby_names`, or remove `lossless`"
