@@ -80,7 +80,7 @@ impl Records {
             secret,
             claims: Claims::new(database.clone(), settings, secret),
             renewals: Renewals::start(database.clone(), settings.lease),
-            requests: Requests::new(database.clone(), settings.connections),
+            requests: Requests::new(database.clone()),
             flushed: FunctionCalls::flushed(database.clone()),
             unaccepted_losses,
             timeline: None,

@@ -29,7 +29,7 @@ use rpcnet::{
 };
 use sqlx::{Row, postgres::PgRow};
 use tokio::{
-    sync::{OnceCell, Semaphore},
+    sync::OnceCell,
     time::{Instant, sleep},
 };
 
@@ -66,17 +66,14 @@ pub(super) struct Requests {
     installed: OnceCell<()>,
     unflushed: FunctionCalls,
     search: Mutex<Search>,
-    /// Limits the cancels and retries that wait for a locked request, because each wait occupies one of the connections.
-    lock_waits: Semaphore,
 }
 
 impl Requests {
-    pub(super) fn new(database: Database, connections: u32) -> Self {
+    pub(super) fn new(database: Database) -> Self {
         Self {
             installed: OnceCell::new(),
             unflushed: FunctionCalls::unflushed(database),
             search: Mutex::default(),
-            lock_waits: Semaphore::new(connections.div_ceil(4) as usize),
         }
     }
 
@@ -199,7 +196,7 @@ impl DurableStore for Records {
     }
 
     fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool> {
-        Box::pin(async move { Ok(operations::make_due(self, record).await?) })
+        Box::pin(operations::make_due(self, record))
     }
 
     fn cancel<'a>(
@@ -208,6 +205,6 @@ impl DurableStore for Records {
         operator: &'a str,
         undo: Option<bool>,
     ) -> StoreFuture<'a, bool> {
-        Box::pin(async move { Ok(operations::cancel(self, record, operator, undo).await?) })
+        Box::pin(operations::cancel(self, record, operator, undo))
     }
 }

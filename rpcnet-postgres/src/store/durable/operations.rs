@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use rpcnet::{
     requests::RequestState,
-    store::RecordId,
+    store::{RecordId, StoreError},
     workspace::{ListPosition, OVERDUE_AFTER, OpenSummary, RequestQuery, RequestRow},
 };
 use sqlx::{Row, postgres::PgRow};
-use tokio::time::{Instant, timeout};
 
 use super::rows::{self, REQUEST_COLUMNS, rows_with};
 use crate::{
@@ -20,14 +19,9 @@ use crate::{
 /// The least timeout of these statements. They read each open request, and a cancel waits for a commit.
 const TIMEOUT_MIN: Duration = Duration::from_secs(8);
 
-/// The time for which each cancel or retry may wait for the locks of its request.
-const SHORT_LOCK_WAIT: Duration = Duration::from_millis(10);
-
-/// The time for which it may wait with a permit of `lock_waits`.
-const LOCK_WAIT: Duration = Duration::from_secs(4);
-
-/// The time for which it waits for such a permit, before it tries the locks again.
-const PERMIT_WAIT: Duration = Duration::from_millis(500);
+/// The time for which a cancel or a retry waits for the locks of its request. A write of the running request usually takes less. The
+/// changes of other requests wait meanwhile, so the server tries again after a pause.
+const LOCK_WAIT: Duration = Duration::from_millis(25);
 
 /// The age beyond which a filter matches nothing. A longer one would overflow a timestamp.
 const AGE_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
@@ -85,7 +79,7 @@ pub(super) async fn list(records: &Records, query: &RequestQuery) -> Result<Vec<
     rows_with(&run(records, &statement).await?, "request_state").map(parse_row).collect()
 }
 
-pub(super) async fn make_due(records: &Records, record: RecordId) -> Result<bool, DatabaseError> {
+pub(super) async fn make_due(records: &Records, record: RecordId) -> Result<bool, StoreError> {
     let schema = &records.database.schema;
     let statement = format!(
         "UPDATE {schema}.requests q SET run_at = clock_timestamp() - {schema}.head_start(), crashes = 0, is_refused = false, \
@@ -102,7 +96,7 @@ pub(super) async fn cancel(
     record: RecordId,
     operator: &str,
     undo: Option<bool>,
-) -> Result<bool, DatabaseError> {
+) -> Result<bool, StoreError> {
     let (id, operator) = (uuid(record.to_bits()), readable_text(Some(operator)));
     let undo = or_null(undo.map(|undo| undo.to_string()));
     let statement =
@@ -110,29 +104,17 @@ pub(super) async fn cancel(
     change(records, record, &statement).await
 }
 
-/// Suppose that an uncommitted statement has locked many requests, and a web front cancels them. If each cancel waited with a connection,
-/// no other call would get one.
-async fn change(records: &Records, record: RecordId, statement: &str) -> Result<bool, DatabaseError> {
+async fn change(records: &Records, record: RecordId, statement: &str) -> Result<bool, StoreError> {
     let (schema, id) = (&records.database.schema, uuid(record.to_bits()));
-    let after_locks = |wait| {
-        format!(
-            "SELECT {}; SELECT FROM {schema}.records WHERE id = {id} FOR UPDATE; \
-             SELECT FROM {schema}.requests WHERE id = {id} FOR NO KEY UPDATE; {statement}",
-            limit_lock_waits(wait),
-        )
-    };
+    let statements = format!(
+        "SELECT {}; SELECT FROM {schema}.records WHERE id = {id} FOR UPDATE; \
+         SELECT FROM {schema}.requests WHERE id = {id} FOR NO KEY UPDATE; {statement}",
+        limit_lock_waits(LOCK_WAIT),
+    );
 
-    let give_up_at = Instant::now() + LOCK_WAIT;
-    loop {
-        match is_changed(records, &after_locks(SHORT_LOCK_WAIT)).await {
-            Err(error) if error.is_lock_timeout() && Instant::now() < give_up_at => {}
-            result => return result,
-        }
-
-        // The lock of this request can end while other changes still hold the permits.
-        if let Ok(_permit) = timeout(PERMIT_WAIT, records.requests.lock_waits.acquire()).await {
-            return is_changed(records, &after_locks(LOCK_WAIT)).await;
-        }
+    match is_changed(records, &statements).await {
+        Err(error) if error.is_lock_timeout() => Err(StoreError::Locked),
+        result => Ok(result?),
     }
 }
 

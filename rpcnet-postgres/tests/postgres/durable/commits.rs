@@ -1,5 +1,7 @@
 //! Handlers that commit their result with their own transaction.
 
+use std::time::Duration;
+
 use rpcnet::Code;
 use rpcnet_postgres::sqlx::{self, PgPool};
 
@@ -119,16 +121,15 @@ async fn a_cancel_waits_for_a_commit_that_has_begun_and_then_fails() {
     let mut transaction = pool.begin().await.unwrap();
     sqlx::query("INSERT INTO ledger VALUES (1)").execute(&mut *transaction).await.unwrap();
 
-    let waits_in = |text| {
-        format!("count(*) > 0 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%{text}%'")
-    };
+    let commit_waits =
+        "count(*) > 0 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%COMMIT%'";
     let cancel = async {
-        wait_until(&postgres, &waits_in("COMMIT")).await;
-        let open_gate = async {
-            wait_until(&postgres, &waits_in("cancel_request")).await;
-            gate.rollback().await.unwrap();
-        };
-        tokio::join!(worker.requests.cancel(ID), open_gate).0
+        wait_until(&postgres, commit_waits).await;
+        let mut cancel = std::pin::pin!(worker.requests.cancel(ID));
+        tokio::time::timeout(Duration::from_millis(300), &mut cancel).await.unwrap_err();
+
+        gate.rollback().await.unwrap();
+        cancel.await
     };
     let (result, cancelled) =
         tokio::join!(worker.store.complete(&run.ctx, transaction, Payment::Ok(5)), cancel);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::requests::RequestFilter;
+use rpcnet::{Executed, requests::RequestFilter};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -25,8 +25,6 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
         let requests = worker.requests.clone();
         cancels.spawn(async move { requests.cancel(id).await });
     }
-    let long_waits = format!("{WAITS} AND query_start < clock_timestamp() - interval '1 s'");
-    wait_until(&postgres, &format!("count(*) >= 2 {long_waits}")).await;
 
     // The cancel of this order meets a short lock, and must not wait behind the others.
     worker.open_order(ID).await;
@@ -37,10 +35,12 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
         short.rollback().await.unwrap();
     };
     tokio::join!(worker.requests.cancel(ID), release).0.unwrap();
-    assert_eq!(postgres.sql(&format!("SELECT count(*) <= 2 {long_waits}")), "t");
+    assert_eq!(postgres.sql(&format!("SELECT count(*) <= 1 {WAITS}")), "t");
 
     for result in cancels.join_all().await {
-        assert_eq!(result.unwrap_err().reason(), Some(Reason::StoreUnavailable));
+        let error = result.unwrap_err();
+        assert_eq!((error.reason(), error.executed()), (Some(Reason::StoreUnavailable), Executed::No));
+        assert!(error.to_string().contains("another transaction has locked it"), "{error}");
     }
 
     uncommitted.rollback().await.unwrap();

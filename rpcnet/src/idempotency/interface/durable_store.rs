@@ -78,6 +78,8 @@ pub trait DurableStore: Send + Sync {
     fn list<'a>(&'a self, query: &'a RequestQuery) -> StoreFuture<'a, Vec<RequestRow>>;
 
     /// Puts an open request at the front of its lane, and clears its crashes and its obstacle. Returns false if it is not open.
+    ///
+    /// Like [`cancel`](Self::cancel), it returns [`StoreError::Locked`](crate::store::StoreError::Locked) instead of waiting long for a lock.
     fn make_due(&self, record: RecordId) -> StoreFuture<'_, bool>;
 
     /// Raises the fence of an open request, and marks it as cancelled. Returns false if that changes nothing.

@@ -24,6 +24,9 @@ pub enum StoreError {
     /// Too many operations are waiting for the store. Retry later.
     #[error("the queue of the request store is full: {0} operations are waiting; retry later")]
     QueueFull(usize),
+    /// Another transaction has locked the request that an operator wants to change. Nothing was changed.
+    #[error("another transaction has locked the request")]
+    Locked,
     /// The store or a record was written by another version, in an unknown format.
     #[error(
         "the request store contains data in an unknown format: it was written by another version; upgrade RpcNet, or use another store"

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep},
+};
 use uuid::Uuid;
 
 use super::{
@@ -20,7 +23,7 @@ use crate::{
     idempotency::{
         DurableStore, ListPosition, NextRun, RequestFilter, RequestInfo, RequestPage, RequestQuery,
         RequestRow, RequestState, StepRow, Stop, WriteKind,
-        store::{RecordId, StoreError, StoredResponse},
+        store::{RecordId, StoreError, StoreFuture, StoredResponse},
     },
     server::routing::router::service_of,
     transport::Identity,
@@ -28,7 +31,12 @@ use crate::{
 
 /// The time for which a permission waits for the end of a run. A run with a new step takes 5 s.
 const CLAIM_WAIT_MAX: Duration = Duration::from_secs(6);
-const CLAIM_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time for which a cancel or a retry waits for the lock of another transaction.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// The time between two attempts during these waits.
+const PAUSE: Duration = Duration::from_millis(100);
 
 const PAGE_ROWS_DEFAULT: usize = 100;
 const PAGE_ROWS_MAX: usize = 1000;
@@ -45,6 +53,30 @@ pub(super) struct Operator {
     pub(super) services: Arc<BTreeSet<String>>,
     /// The ids of its methods that have an undo.
     pub(super) undoable: Arc<BTreeSet<u64>>,
+    pub(super) turn: Turn,
+}
+
+/// The right of a call to use the store.
+pub(super) struct Turn {
+    room: Arc<Semaphore>,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Turn {
+    pub(super) fn new(room: Arc<Semaphore>) -> Self {
+        Self { room, permit: None }
+    }
+
+    pub(super) async fn take(&mut self) {
+        self.permit = Arc::clone(&self.room).acquire_owned().await.ok();
+    }
+
+    /// Suppose that an uncommitted statement has locked a request. The changes of other requests must not wait with its cancel.
+    async fn pause(&mut self) {
+        self.permit = None;
+        sleep(PAUSE).await;
+        self.take().await;
+    }
 }
 
 impl Operator {
@@ -84,7 +116,7 @@ impl Operator {
         self.with_details(row).await.map(Some)
     }
 
-    pub(super) async fn change(&self, change: Change) -> Result<RequestInfo, Status> {
+    pub(super) async fn change(&mut self, change: Change) -> Result<RequestInfo, Status> {
         let Change { scope, id, action } = change;
         let row = self.find(scope, id).await?.ok_or_else(|| not_found(id))?;
 
@@ -113,26 +145,26 @@ impl Operator {
         }
     }
 
-    async fn retry(&self, id: Uuid, row: RequestRow) -> Result<RequestInfo, Status> {
+    async fn retry(&mut self, id: Uuid, row: RequestRow) -> Result<RequestInfo, Status> {
         let info = self.with_details(row.clone()).await?;
 
-        let changed = self.store()?.make_due(row.position.record).await;
-        if !self.log_change(&row, "retry", changed)? {
+        let record = row.position.record;
+        if !self.write(id, &row, "retry", |store, _| store.make_due(record)).await? {
             return Err(has_ended(id));
         }
         Ok(info)
     }
 
-    async fn cancel(&self, id: Uuid, row: &RequestRow, action: &Action) -> Result<RequestInfo, Status> {
+    async fn cancel(&mut self, id: Uuid, row: &RequestRow, action: &Action) -> Result<RequestInfo, Status> {
         // The request can be older than the undo of its method, and this worker can be older than the request.
         let undo = match action {
             Action::CancelWithoutUndo => Some(false),
             _ => self.undoable.contains(&row.request.method_id).then_some(true),
         };
-        let changed = self.store()?.cancel(row.position.record, self.name(), undo).await;
-        self.log_change(row, action.name(), changed)?;
+        let record = row.position.record;
+        self.write(id, row, action.name(), |store, operator| store.cancel(record, operator, undo)).await?;
 
-        self.calls.engine.watcher.handle_change(row.position.record);
+        self.calls.engine.watcher.handle_change(record);
         self.calls.engine.runner_needed.notify_one();
 
         // Only now is the list of its own steps final. Another operator can have been faster, and so can the handler.
@@ -144,7 +176,7 @@ impl Operator {
     }
 
     /// Removes an obstacle while it holds the claim of the request, so that no run starts meanwhile.
-    async fn permit(&self, id: Uuid, row: &RequestRow, action: &Action) -> Result<(), Status> {
+    async fn permit(&mut self, id: Uuid, row: &RequestRow, action: &Action) -> Result<(), Status> {
         let mut held = self.claim(id, row).await?;
 
         let changed = match held.take_steps().await {
@@ -189,7 +221,7 @@ impl Operator {
         written.map(drop).map_err(|error| store_failed(&error, Executed::Unknown))
     }
 
-    async fn claim(&self, id: Uuid, row: &RequestRow) -> Result<HeldRequest, Status> {
+    async fn claim(&mut self, id: Uuid, row: &RequestRow) -> Result<HeldRequest, Status> {
         let give_up_at = Instant::now() + CLAIM_WAIT_MAX;
 
         loop {
@@ -205,7 +237,7 @@ impl Operator {
             if Instant::now() >= give_up_at {
                 return Err(refused(format!("a worker runs request {id} at this moment; look at it again")));
             }
-            sleep(CLAIM_PAUSE).await;
+            self.turn.pause().await;
         }
     }
 
@@ -314,13 +346,24 @@ impl Operator {
         self.may_read_texts && self.is_own(row)
     }
 
-    /// Logs a change unless it has certainly not happened, and returns whether it has.
-    fn log_change(
-        &self,
+    /// Makes a change in the name of this operator, and returns whether it has happened. Logs it unless it has certainly not.
+    async fn write(
+        &mut self,
+        id: Uuid,
         row: &RequestRow,
         action: &str,
-        result: Result<bool, StoreError>,
+        change: impl for<'a> Fn(&'a dyn DurableStore, &'a str) -> StoreFuture<'a, bool>,
     ) -> Result<bool, Status> {
+        let give_up_at = Instant::now() + LOCK_WAIT_MAX;
+
+        let result = loop {
+            match change(self.store()?, self.name()).await {
+                Err(StoreError::Locked) if Instant::now() < give_up_at => self.turn.pause().await,
+                Err(StoreError::Locked) => return Err(is_locked(id)),
+                result => break result,
+            }
+        };
+
         if !matches!(result, Ok(false)) {
             self.log(row, action, None, result.is_ok());
         }
@@ -374,6 +417,13 @@ fn has_finished(id: Uuid, row: &RequestRow) -> Status {
 fn has_ended(id: Uuid) -> Status {
     let message = format!("request {id} is not open any more: it has just ended, and was not changed");
     Status::with_code(Code::NotFound, Reason::Unspecified, Executed::No, message)
+}
+
+fn is_locked(id: Uuid) -> Status {
+    let message = format!(
+        "request {id} was not changed: another transaction has locked it for {LOCK_WAIT_MAX:?}; commit or roll back that transaction"
+    );
+    Status::new(Reason::StoreUnavailable, Executed::No, message)
 }
 
 /// An error that follows a change must not tell the operator that nothing has happened.

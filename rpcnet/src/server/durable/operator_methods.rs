@@ -2,15 +2,16 @@
 
 use std::{
     collections::BTreeSet,
-    pin::pin,
     sync::{Arc, OnceLock, Weak},
-    time::Duration,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::sync::Semaphore;
 
-use super::{operator::Operator, state::DurableCalls};
+use super::{
+    operator::{Operator, Turn},
+    state::DurableCalls,
+};
 use crate::{
     base::{Executed, MethodId, Reason, ResponseKind, Status, task},
     call::{Context, Response},
@@ -30,10 +31,6 @@ use crate::{
 
 /// The number of calls of each method that use the store at once. A list reads many rows, and must leave connections to the requests.
 const CONCURRENT_CALLS_MAX: usize = 1;
-
-/// The time after which a change lets the next one start. Suppose that a cancel waits 4 s for a locked request: the cancels of other
-/// requests must not wait with it.
-const TURN_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum size of the arguments of these methods. Their names become a query.
 const ARGUMENT_BYTES_MAX: usize = 64 << 10;
@@ -95,6 +92,7 @@ impl OperatorHandler {
             identity: call.identity().cloned(),
             services: Arc::clone(services),
             undoable: Arc::clone(undoable),
+            turn: Turn::new(Arc::clone(&self.room)),
             may_read_texts: is_direct && rules.may_read_error_texts(READ_METHOD, call),
         })
     }
@@ -102,13 +100,12 @@ impl OperatorHandler {
 
 impl Handler for OperatorHandler {
     fn handle(&self, request: &mut ReceivedRequest) -> Result<HandlerFuture, Status> {
-        let operator = self.authorize(&request.context)?;
-        let room = Arc::clone(&self.room).acquire_owned();
+        let mut operator = self.authorize(&request.context)?;
 
         if !self.changes {
             let read = decode(&request.payload)?;
             return Ok(Box::pin(async move {
-                let _permit = room.await;
+                operator.turn.take().await;
                 match read {
                     Read::List { scope, filter } => encode(&operator.list(scope, filter).await?),
                     Read::Show { scope, id } => encode(&operator.show(scope, id).await?),
@@ -118,18 +115,10 @@ impl Handler for OperatorHandler {
 
         let change = decode(&request.payload)?;
         Ok(Box::pin(async move {
-            let permit = room.await;
+            operator.turn.take().await;
 
             // In its own task, so that a change is logged even if its caller leaves.
-            let changed = task::spawn(async move {
-                let mut changed = pin!(operator.change(change));
-                if let Ok(result) = timeout(TURN_MAX, &mut changed).await {
-                    return result;
-                }
-
-                drop(permit);
-                changed.await
-            });
+            let changed = task::spawn(async move { operator.change(change).await });
             let aborted = |_| Status::new(Reason::Draining, Executed::Unknown, "the server has stopped");
             encode(&changed.await.map_err(aborted)??)
         }))
