@@ -8,15 +8,19 @@ use super::{changes::Changes, folder::with_missing_lines};
 const IGNORE_FILES: [&str; 4] =
     [".containerignore", ".dockerignore", "Containerfile.dockerignore", "Dockerfile.dockerignore"];
 
-/// Returns the rules that apply to each image of a root: those for Podman, and then those for Docker.
+/// Returns the rules that apply to each image of a root.
 pub(super) fn ignored_lines(root: &Path) -> String {
-    let mut lines = String::new();
-
-    for bytes in IGNORE_FILES[..2].iter().filter_map(|name| fs::read(root.join(name)).ok()) {
+    let mut files = IGNORE_FILES[..2].iter().filter_map(|name| fs::read(root.join(name)).ok());
+    let mut next_lines = || {
+        let bytes = files.next().unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
-        lines.extend(text.trim_start_matches('\u{feff}').lines().flat_map(|line| [line, "\n"]));
-    }
-    lines
+        Vec::from_iter(text.trim_start_matches('\u{feff}').lines().map(|line| format!("{line}\n")))
+    };
+    let (first, mut second) = (next_lines(), next_lines());
+
+    // The last matching rule wins, so an exception in the second file would reveal files that the first one hides.
+    second.retain(|line| !line.trim_start().starts_with('!') && !first.contains(line));
+    [first, second].concat().concat()
 }
 
 /// Lets the existing images of a root ignore the secrets of the project at this path below it, which is empty for the root itself.

@@ -310,13 +310,13 @@ fn the_readme_and_the_image_of_a_member_use_the_workspace() {
 #[test]
 fn no_image_of_the_workspace_gets_files_that_another_one_ignores() {
     let root = workspace(PATTERN);
-    write(root.path(), ".dockerignore", "*.pem\r\n.aws");
+    write(root.path(), ".dockerignore", "*.pem\r\n!a.key\r\n.aws");
     write(root.path(), ".containerignore", "*.key");
     add_shop(root.path());
 
     assert_eq!(
         read(root.path(), ".dockerignore"),
-        "*.pem\r\n.aws\r\n/services/shop/secrets\r\n/services/shop/.env\r\n"
+        "*.pem\r\n!a.key\r\n.aws\r\n/services/shop/secrets\r\n/services/shop/.env\r\n"
     );
     assert!(
         read(root.path(), "services/shop/Containerfile.dockerignore")
