@@ -161,10 +161,13 @@ impl Lists {
     /// Returns whether the current lists have each entry of an earlier one under its name, as after a change of the authority's key.
     fn repeat_by_name(&self, earlier: &List) -> bool {
         let namesakes = self.current.iter().filter(|list| list.content.issuer == earlier.content.issuer);
+        let has_name_of_signer =
+            earlier.signer.get().is_none_or(|signer| signer.name == earlier.content.issuer);
 
-        earlier.content.revoked.iter().all(|(serial, revoked_at)| {
-            namesakes.clone().any(|list| list.content.revoked.get(serial) >= Some(revoked_at))
-        })
+        has_name_of_signer
+            && earlier.content.revoked.iter().all(|(serial, revoked_at)| {
+                namesakes.clone().any(|list| list.content.revoked.get(serial) >= Some(revoked_at))
+            })
     }
 
     fn applied(&self) -> impl Iterator<Item = &Arc<List>> {
