@@ -112,9 +112,11 @@ async fn change(records: &Records, record: RecordId, statement: &str) -> Result<
         limit_lock_waits(LOCK_WAIT),
     );
 
-    match is_changed(records, &statements).await {
-        Err(error) if error.is_lock_timeout() => Err(StoreError::Locked),
-        result => Ok(result?),
+    // After a broken connection, the lock can be that of this change itself, which then still commits.
+    let mut may_have_run = false;
+    match run_tracked(records, &statements, &mut may_have_run).await {
+        Err(error) if error.is_lock_timeout() && !may_have_run => Err(StoreError::Locked),
+        rows => Ok(is_changed(&rows?)?),
     }
 }
 
@@ -131,9 +133,8 @@ pub(super) async fn sweep(records: &Records) -> Result<(), DatabaseError> {
     );
     run(records, &mark).await?;
 
-    while is_changed(records, &format!("{unflushed}; SELECT {schema}.forget_requests() AS is_changed"))
-        .await?
-    {}
+    let forget = format!("{unflushed}; SELECT {schema}.forget_requests() AS is_changed");
+    while is_changed(&run(records, &forget).await?)? {}
     Ok(())
 }
 
@@ -180,19 +181,25 @@ fn conditions(query: &RequestQuery, state: &str) -> Vec<String> {
     conditions
 }
 
-async fn is_changed(records: &Records, statement: &str) -> Result<bool, DatabaseError> {
-    let rows = run(records, statement).await?;
-    rows_with(&rows, "is_changed").next().map_or(Ok(false), |row| Ok(row.try_get("is_changed")?))
+fn is_changed(rows: &[PgRow]) -> Result<bool, DatabaseError> {
+    rows_with(rows, "is_changed").next().map_or(Ok(false), |row| Ok(row.try_get("is_changed")?))
 }
 
-/// Most rows of the table belong to ended requests, also if its statistics do not show that yet.
 async fn run(records: &Records, statement: &str) -> Result<Vec<PgRow>, DatabaseError> {
-    super::run(
-        records,
-        &format!("SET LOCAL jit = off; SET LOCAL enable_seqscan = off; {statement}"),
-        TIMEOUT_MIN,
-    )
-    .await
+    run_tracked(records, statement, &mut false).await
+}
+
+async fn run_tracked(
+    records: &Records,
+    statement: &str,
+    may_have_run: &mut bool,
+) -> Result<Vec<PgRow>, DatabaseError> {
+    super::install(records).await?;
+
+    // Most rows of the table belong to ended requests, also if its statistics do not show that yet.
+    let statements = format!("SET LOCAL jit = off; SET LOCAL enable_seqscan = off; {statement}");
+    let timeout = records.database.timeout.max(TIMEOUT_MIN);
+    records.database.connections.run_tracked(&statements, timeout, may_have_run).await
 }
 
 fn parse_summary(row: &PgRow) -> Result<OpenSummary, DatabaseError> {

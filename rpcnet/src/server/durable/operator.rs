@@ -71,9 +71,13 @@ impl Turn {
         self.permit = Arc::clone(&self.room).acquire_owned().await.ok();
     }
 
-    /// Suppose that an uncommitted statement has locked a request. The changes of other requests must not wait with its cancel.
-    async fn pause(&mut self) {
+    /// Suppose that an uncommitted statement has locked a request. The changes of other requests must not wait with its change.
+    fn release(&mut self) {
         self.permit = None;
+    }
+
+    async fn pause(&mut self) {
+        self.release();
         sleep(PAUSE).await;
         self.take().await;
     }
@@ -140,7 +144,10 @@ impl Operator {
             (Action::Retry, _) => self.retry(id, row).await,
             (action, _) => {
                 self.permit(id, &row, &action).await?;
-                self.retry(id, row).await.map_err(after_change)
+                self.turn.take().await;
+
+                let context = "the permission is stored, but the retry after it has failed";
+                self.retry(id, row).await.map_err(|status| after_change(status).with_context(context))
             }
         }
     }
@@ -178,6 +185,9 @@ impl Operator {
     /// Removes an obstacle while it holds the claim of the request, so that no run starts meanwhile.
     async fn permit(&mut self, id: Uuid, row: &RequestRow, action: &Action) -> Result<(), Status> {
         let mut held = self.claim(id, row).await?;
+
+        // The writes of a claim wait for their locks themselves.
+        self.turn.release();
 
         let changed = match held.take_steps().await {
             Ok(steps) => {
@@ -421,7 +431,7 @@ fn has_ended(id: Uuid) -> Status {
 
 fn is_locked(id: Uuid) -> Status {
     let message = format!(
-        "request {id} was not changed: another transaction has locked it for {LOCK_WAIT_MAX:?}; commit or roll back that transaction"
+        "cannot change request {id}: another transaction has locked it for {LOCK_WAIT_MAX:?}; commit or roll back that transaction"
     );
     Status::new(Reason::StoreUnavailable, Executed::No, message)
 }
