@@ -226,6 +226,26 @@ fn reads_a_shared_store_through_the_workers_of_each_service() {
         .expect(1, &["Jobs/translate", "are hidden", "the requests of jobs can be missing"]);
 }
 
+#[tokio::test]
+#[cfg(unix)]
+#[ignore = "needs PostgreSQL"]
+async fn a_retry_of_all_requests_continues_after_a_locked_one() {
+    let postgres = rpcnet_postgres::test_server::TestPostgres::spawn_with(&["fsync=on"]);
+    let mut cluster = TestCluster::new();
+    let _jobs = cluster.start_with("jobs", "jobs", |command| {
+        command.env("TEST_JOBS", "1 2").env("RPCNET_STORE", postgres.url())
+    });
+    cluster.wait_for(&["requests", "list"], &[&id("2")]);
+
+    let pool = rpcnet_postgres::sqlx::PgPool::connect(&postgres.url()).await.unwrap();
+    let lock = "BEGIN; SELECT FROM rpcnet.requests ORDER BY opened_at LIMIT 1 FOR UPDATE";
+    let _uncommitted = pool.begin_with(lock).await.unwrap();
+
+    cluster
+        .run(&["requests", "retry", "--all"])
+        .expect(1, &["another transaction has locked it", "retried 1 request\n"]);
+}
+
 #[test]
 fn arguments_follow_the_rule_for_error_texts_and_a_change_needs_its_right() {
     for (kind, status, text) in

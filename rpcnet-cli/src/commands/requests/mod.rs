@@ -307,8 +307,13 @@ async fn retry_all(
                 Ok(_) => count += 1,
                 // It has got its result since the list.
                 Err(error) if error.code() == Some(rpcnet::Code::NotFound) => {}
-                // Another request has its key as its request id. The others must still run.
-                Err(error) if error.code() == Some(rpcnet::Code::InvalidArgument) => {
+                // Another request has its key as its request id, or a transaction has locked it. The others must still run.
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Some(rpcnet::Code::InvalidArgument | rpcnet::Code::FailedPrecondition)
+                    ) =>
+                {
                     output::note(error);
                     skipped += 1;
                 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::{Executed, requests::RequestFilter};
+use rpcnet::{Code, Executed, requests::RequestFilter};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -39,7 +39,7 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
 
     for result in cancels.join_all().await {
         let error = result.unwrap_err();
-        assert_eq!((error.reason(), error.executed()), (Some(Reason::StoreUnavailable), Executed::No));
+        assert_eq!((error.code(), error.executed()), (Some(Code::FailedPrecondition), Executed::No));
         assert!(error.to_string().contains("another transaction has locked it"), "{error}");
     }
 

@@ -433,7 +433,7 @@ fn is_locked(id: Uuid) -> Status {
     let message = format!(
         "cannot change request {id}: another transaction has locked it for {LOCK_WAIT_MAX:?}; commit or roll back that transaction"
     );
-    Status::new(Reason::StoreUnavailable, Executed::No, message)
+    refused(message)
 }
 
 /// An error that follows a change must not tell the operator that nothing has happened.
