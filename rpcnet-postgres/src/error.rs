@@ -158,8 +158,8 @@ fn explain_code(code: &str) -> &'static str {
         "40001" => "could not serialize the transaction: retry it",
         "40P01" => "detected a deadlock: retry the transaction",
         DENIED => {
-            "denied a permission: let an administrator create the schema `rpcnet`, or `rpcnet_NAMESPACE`, and grant the rights to write \
-             its tables and to execute its functions; if it belongs to another application, use another `namespace`"
+            "denied a permission: let an administrator create the schema `rpcnet`, or `rpcnet_NAMESPACE`, and grant USAGE and CREATE on it \
+             (existing tables and functions need the rights to write and to execute instead of CREATE); if it belongs to another application, use another `namespace`"
         }
         "53100" => "has a full disk",
         "53300" => "has too many connections",

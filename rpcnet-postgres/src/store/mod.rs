@@ -12,7 +12,7 @@
 //! | `earlier/` | the journals of earlier releases |
 //! | `import` | copies a store in Redis or redb |
 //! | `history` | detects failovers |
-//! | `settings`, `database`, `durability`, `ownership` | the start of a store |
+//! | `settings`, `database`, `durability`, `ownership`, `pooler` | the start of a store |
 
 mod claims;
 mod commit;
@@ -27,6 +27,7 @@ mod history;
 pub(crate) mod import;
 mod lost_claims;
 mod ownership;
+mod pooler;
 mod records;
 mod renewals;
 mod settings;
@@ -165,6 +166,17 @@ impl PostgresStore {
     /// can stop responding without closing its connections.
     pub fn pool(&self) -> &PgPool {
         &self.pool
+    }
+
+    /// Checks that the queries of sqlx work on the [`pool`](Self::pool). Call it at the start. It opens one connection.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Open`] if PostgreSQL is unavailable, or behind a PgBouncer that does not support prepared statements.
+    pub async fn check_pool(&self) -> Result<(), StoreError> {
+        // Boxed for the same reason as `open`.
+        let check: BoxFuture<'_, _> = Box::pin(pooler::check(&self.pool, &self.records.database));
+        check.await.map_err(open_error)
     }
 
     /// Returns the SQL that creates or upgrades the tables, for your migration tool. It is one statement, and can run repeatedly.

@@ -236,6 +236,36 @@ async fn the_pool_of_the_store_connects_through_pgbouncer() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn the_check_of_the_pool_fails_only_behind_a_pooler_that_shares_prepared_statements() {
+    let postgres = start_postgres();
+    let direct = PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
+    sqlx::query("SELECT 2").execute(direct.pool()).await.unwrap();
+    direct.check_pool().await.unwrap();
+
+    let bouncer = Bouncer::start(&postgres).await;
+    for parameter in ["", "&statement-cache-capacity=0", ""] {
+        let store = PostgresStore::connect(&format!("{}{parameter}", bouncer.url()), patient_settings())
+            .await
+            .unwrap();
+        let error = store.check_pool().await.unwrap_err().to_string();
+        assert!(error.contains("max_prepared_statements"), "{error}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_rights_that_the_error_names_suffice_to_create_the_tables() {
+    let postgres = start_postgres();
+    postgres.sql("CREATE ROLE bank LOGIN; CREATE SCHEMA rpcnet; GRANT USAGE ON SCHEMA rpcnet TO bank");
+    let url = format!("{}&user=bank", postgres.url());
+    assert!(connect_error(&url, patient_settings()).await.contains("grant USAGE and CREATE on it"));
+
+    postgres.sql("GRANT CREATE ON SCHEMA rpcnet TO bank");
+    PostgresStore::connect(&url, patient_settings()).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_pool_of_the_store_replaces_a_connection_that_goes_silent_during_a_query() {
     let postgres = start_postgres();
     // The short timeout below would not suffice to create the tables on a busy machine.

@@ -28,6 +28,7 @@ pub async fn wire_with(settings: AppBuilder, web_address: &str) -> rpcnet::Resul
     let app = access::bind(settings).await?;
     let store = app.postgres_store()?;
     let cards = CardProvider { pool: store.pool().clone() };
+    store.check_pool().await?;
     migrate(store.pool()).await?;
 
     let app = app.component("orders", orders::wire).await?;
@@ -38,8 +39,10 @@ pub async fn wire_with(settings: AppBuilder, web_address: &str) -> rpcnet::Resul
 
 /// Applies the new migrations, in one worker at a time.
 async fn migrate(pool: &PgPool) -> rpcnet::Result<()> {
-    // The lock of sqlx belongs to a session, so PgBouncer could keep it forever.
-    let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock(1)";
+    // The lock of sqlx belongs to a session, so PgBouncer could keep it forever. And while a
+    // migration waits for a table, the queries of the running workers wait behind it.
+    let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock(1);
+        SET LOCAL lock_timeout = '2s'";
     let mut transaction = pool.begin_with(begin).await?;
 
     // During a deployment or after a rollback, the database has migrations that this version lacks.
@@ -49,6 +52,9 @@ async fn migrate(pool: &PgPool) -> rpcnet::Result<()> {
     // With a transaction, the future of `run` is not `Send`, so it stays on one thread.
     let run =
         move || Handle::current().block_on(migrator.run(&mut transaction)).map(|()| transaction);
-    let transaction = spawn_blocking(run).await??;
+    let transaction = spawn_blocking(run).await?.map_err(|error| {
+        let needs = "USAGE and CREATE on the schema public, and the locks of its tables within 2 s";
+        format!("cannot migrate the database, which needs {needs}: {error}")
+    })?;
     Ok(transaction.commit().await?)
 }
