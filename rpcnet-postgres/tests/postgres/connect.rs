@@ -243,12 +243,18 @@ async fn the_check_of_the_pool_fails_only_behind_a_pooler_that_shares_prepared_s
     direct.check_pool().await.unwrap();
 
     let bouncer = Bouncer::start(&postgres).await;
-    for parameter in ["", "&statement-cache-capacity=0", ""] {
+    for parameter in ["", "&statement-cache-capacity=0"] {
         let store = PostgresStore::connect(&format!("{}{parameter}", bouncer.url()), patient_settings())
             .await
             .unwrap();
         let error = store.check_pool().await.unwrap_err().to_string();
         assert!(error.contains("max_prepared_statements"), "{error}");
+
+        // Each query gets the other one of the two sessions.
+        for _ in 0..2 {
+            let left = sqlx::raw_sql("SELECT FROM pg_prepared_statements").fetch_all(store.pool()).await;
+            assert!(left.unwrap().is_empty());
+        }
     }
 }
 

@@ -148,7 +148,7 @@ impl<C: CallInvoker> RequestsClient<C> {
     /// # Errors
     ///
     /// Returns an error with [`Code::NotFound`](crate::Code::NotFound) if the request is unknown or finished, and one with
-    /// `FailedPrecondition` if it has ended as cancelled.
+    /// `FailedPrecondition` if it has ended as cancelled, or while another transaction locks it.
     pub async fn retry(&self, id: Uuid) -> Result<RequestInfo, CallError> {
         self.change(id, Action::Retry).await
     }
@@ -204,6 +204,7 @@ impl<C: CallInvoker> RequestsClient<C> {
     /// # Errors
     ///
     /// Returns an error with [`Code::NotFound`](crate::Code::NotFound) if the request is not open, as when it has just got its result.
+    /// After `FailedPrecondition`, another transaction locks it, and it is still open.
     pub async fn cancel(&self, id: Uuid) -> Result<RequestInfo, CallError> {
         self.change(id, Action::Cancel).await
     }

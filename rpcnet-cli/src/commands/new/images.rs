@@ -19,7 +19,8 @@ pub(super) fn ignored_lines(root: &Path) -> String {
     let (first, mut second) = (next_lines(), next_lines());
 
     // The last matching rule wins, so an exception in the second file would reveal files that the first one hides.
-    second.retain(|line| !line.trim_start().starts_with('!') && !first.contains(line));
+    let is_copy = first == second;
+    second.retain(|line| !is_copy && !line.trim_start().starts_with('!'));
     [first, second].concat().concat()
 }
 

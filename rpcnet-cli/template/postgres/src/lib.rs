@@ -53,8 +53,8 @@ async fn migrate(pool: &PgPool) -> rpcnet::Result<()> {
     let run =
         move || Handle::current().block_on(migrator.run(&mut transaction)).map(|()| transaction);
     let transaction = spawn_blocking(run).await?.map_err(|error| {
-        let needs = "USAGE and CREATE on the schema public, and the locks of its tables within 2 s";
-        format!("cannot migrate the database, which needs {needs}: {error}")
+        let hint = "if a right is missing, grant USAGE and CREATE on the schema public";
+        format!("cannot migrate the database: {error} ({hint})")
     })?;
     Ok(transaction.commit().await?)
 }
