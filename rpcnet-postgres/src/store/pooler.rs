@@ -59,7 +59,7 @@ async fn connect(pool: &PgPool) -> Result<PgConnection, DatabaseError> {
     loop {
         match within(timeout, PgConnection::connect_with(&options)).await {
             Err(error) if error.is_starting() && started_at.elapsed() < timeout => {
-                sleep(CONNECT_INTERVAL).await
+                sleep(CONNECT_INTERVAL).await;
             }
             result => return result,
         }
