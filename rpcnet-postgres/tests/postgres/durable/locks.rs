@@ -49,6 +49,27 @@ async fn cancels_of_locked_requests_leave_the_connections_to_other_calls() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn the_writes_of_locked_requests_leave_the_connections_to_other_calls() {
+    let postgres = start_postgres();
+    let mut worker = Worker::without_runner(&postgres.url()).await;
+    let mut runs = Vec::new();
+    for number in 100..112 {
+        let (run, _call) = worker.place(Uuid::from_u128(number)).await;
+        run.charge(5).await;
+        runs.push(run);
+    }
+    let _uncommitted = begin(&postgres, "READ COMMITTED", "UPDATE rpcnet.requests SET run_at = NULL").await;
+
+    // One after the other, so that they share no transaction.
+    for run in runs {
+        tokio::spawn(run.fail_to_ship());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    tokio::time::timeout(PATIENCE / 2, worker.open_order(ID)).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_read_of_a_locked_table_ends_in_postgres_too() {
     let postgres = TestPostgres::spawn_with(&["track_activity_query_size=8192"]);
     Worker::without_runner(&postgres.url()).await;
