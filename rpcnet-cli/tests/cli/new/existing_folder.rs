@@ -55,6 +55,24 @@ fn an_ignore_file_gets_only_its_missing_lines() {
 }
 
 #[test]
+fn a_dockerignore_gets_only_its_missing_lines() {
+    let cases: [(&[u8], &[u8]); _] = [
+        (b"", b"/secrets\n/.env\n/target\n"),
+        (b"*.log", b"*.log\n/secrets\n/.env\n/target\n"),
+        (b"# caf\xe9\r\n/target\r\n", b"# caf\xe9\r\n/target\r\n/secrets\r\n/.env\r\n"),
+        (b"/.env\n/secrets\n/target", b"/.env\n/secrets\n/target"),
+    ];
+
+    for (before, after) in cases {
+        let folder = tempfile::tempdir().unwrap();
+        write(folder.path(), "shop/.dockerignore", before);
+
+        new(folder.path(), &["shop", "--git", URL]).expect(0, &[]);
+        assert_eq!(fs::read(folder.path().join("shop/.dockerignore")).unwrap(), after);
+    }
+}
+
+#[test]
 fn each_ignore_file_of_an_image_gets_the_secrets() {
     let (_parent, clone) = fresh_clone("shop");
     let files = [".containerignore", ".dockerignore", "Containerfile.dockerignore"];
