@@ -1,4 +1,4 @@
-"""Encodes and decodes the bytes of the protocol that book/src/internals/protocol.md specifies."""
+"""Encodes and decodes the bytes of the protocol that rpcnet/PROTOCOL.md specifies."""
 
 import json
 import struct

@@ -1,4 +1,4 @@
-//! Compares the plots in the book with their data. With the variable `BLESS`, draws them first.
+//! Compares the plots in the documents with their data. With the variable `BLESS`, draws them first.
 
 use std::fs;
 
@@ -7,9 +7,9 @@ use rpcnet_tests::repository::repository_root;
 use super::svg::{PLOT_DIRS, render};
 
 #[test]
-fn the_plots_in_the_book_match_their_data() {
-    let book = repository_root().join("book/src");
-    let entries = PLOT_DIRS.into_iter().flat_map(|folder| fs::read_dir(book.join(folder)).unwrap());
+fn the_plots_match_their_data() {
+    let root = repository_root();
+    let entries = PLOT_DIRS.into_iter().flat_map(|folder| fs::read_dir(root.join(folder)).unwrap());
     let paths = entries.map(|entry| entry.unwrap().path());
     let data_files: Vec<_> =
         paths.filter(|path| path.extension().is_some_and(|extension| extension == "csv")).collect();

@@ -1,4 +1,4 @@
-//! Line plots for the book, rendered from CSV to SVG. The plots use the text colour of the page.
+//! Line plots for the documents, rendered from CSV to SVG. The plots use the text colour of the page.
 //!
 //! The first line of the CSV is the title, the second the unit of the values. Each further line is `series,number,value`,
 //! where the number is one of nodes or callers.
@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// The folders of the book that contain CSV files and their plots.
-pub(super) const PLOT_DIRS: [&str; 2] = ["internals/plots", "reference/performance"];
+/// The folders that contain CSV files and their plots.
+pub(super) const PLOT_DIRS: [&str; 2] = ["tests/virtual-time/plots", "book/src/reference/performance"];
 
 const WIDTH: f64 = 680.0;
 const HEIGHT: f64 = 300.0;
