@@ -18,9 +18,15 @@ pub(crate) enum Command {
     Compare(Args),
     /// Compare calls to many workers with a direct channel
     Workers(Args),
-    /// Compare keyed calls with plain ones, and the stores with a handler that checks its request ids itself
+    /// Compare keyed calls, durable methods and components with what a user would write instead
     #[cfg(all(feature = "stores", unix))]
-    Keyed(Args),
+    Keyed {
+        /// The rows of the table [default: all]
+        #[arg(long, value_name = "NAMES", action = ArgAction::Set, value_delimiter = ',')]
+        rows: Vec<crate::request_ids::Row>,
+        #[command(flatten)]
+        args: Args,
+    },
     /// Run a worker of a variant, or with `servers` its client. `keyed` starts this process
     #[cfg(all(feature = "stores", unix))]
     #[command(hide = true)]

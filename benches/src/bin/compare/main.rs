@@ -51,7 +51,7 @@ fn main() -> Result<(), BoxError> {
         Command::Compare(args) => compare(&args),
         Command::Workers(args) => workers::run(&args),
         #[cfg(all(feature = "stores", unix))]
-        Command::Keyed(args) => request_ids::compare(&args),
+        Command::Keyed { rows, args } => request_ids::compare(&args, &rows),
         #[cfg(all(feature = "stores", unix))]
         Command::RunKeyed { variant, url, servers } => request_ids::run(variant, url, &servers),
         Command::Serve { subject, certificates } => subject.run(Role::Server, &certificates),

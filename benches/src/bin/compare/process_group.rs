@@ -26,8 +26,9 @@ pub(crate) struct Measurement {
     pub(crate) bytes_per_caller: f64,
 }
 
-/// The default level of an `App`, without its events about starts and stops.
-const LOG_FILTER: &str = "info,rpcnet_app=error,rpcnet_cluster::agent=error,rpcnet_http=error";
+/// The default level of an `App`, without its events about starts, stops and cancels.
+const LOG_FILTER: &str =
+    "info,rpcnet_app=error,rpcnet_cluster::agent=error,rpcnet_http=error,rpcnet::steps=error";
 
 /// The program of a system, and its environment.
 pub(crate) struct Program {

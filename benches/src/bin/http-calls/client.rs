@@ -1,41 +1,43 @@
 //! A minimal HTTP/1.1 client. It costs less than either server, so that the servers limit the calls per second.
+//!
+//! The program `compare` includes this file.
 
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{fmt::Write, net::SocketAddr};
 
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
-    task::JoinSet,
 };
 
-use crate::{BoxError, servers::PATH};
+use crate::BoxError;
 
-/// A connection that repeats one request.
 pub(crate) struct Connection {
     stream: BufReader<TcpStream>,
+    address: SocketAddr,
     request: String,
     line: String,
     body: Vec<u8>,
 }
 
 impl Connection {
-    pub(crate) async fn open(address: SocketAddr, json: &str) -> Result<Self, BoxError> {
+    pub(crate) async fn open(address: SocketAddr) -> Result<Self, BoxError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
 
-        let request = format!(
-            "POST {PATH} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: http-calls\r\nAccept: */*\r\n\
-             Accept-Encoding: gzip\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}",
-            json.len()
-        );
-        Ok(Self { stream: BufReader::new(stream), request, line: String::new(), body: Vec::new() })
+        let stream = BufReader::new(stream);
+        Ok(Self { stream, address, request: String::new(), line: String::new(), body: Vec::new() })
     }
 
-    /// Sends the request, and returns the body of the response. Returns an error unless its status is 200.
-    pub(crate) async fn call(&mut self) -> Result<&str, BoxError> {
+    /// Sends a request with these further header lines, and returns the body of the response. Returns an error unless its status is 200.
+    pub(crate) async fn post(&mut self, path: &str, headers: &str, json: &str) -> Result<&str, BoxError> {
+        self.request.clear();
+        write!(
+            self.request,
+            "POST {path} HTTP/1.1\r\nHost: {}\r\nUser-Agent: http-calls\r\nAccept: */*\r\n\
+             {headers}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}",
+            self.address,
+            json.len()
+        )?;
         self.stream.write_all(self.request.as_bytes()).await?;
 
         let status = self.read_line().await?;
@@ -62,27 +64,4 @@ impl Connection {
         self.stream.read_line(&mut self.line).await?;
         Ok(self.line.trim_end())
     }
-}
-
-/// Makes one call after the other on each connection, for about `length`. Returns the number of calls, and the exact time.
-pub(crate) async fn drive(
-    connections: Vec<Connection>,
-    length: Duration,
-) -> Result<(u64, Duration), BoxError> {
-    let started_at = Instant::now();
-
-    let mut tasks = JoinSet::new();
-    for mut connection in connections {
-        tasks.spawn(async move {
-            let mut calls = 0;
-            while started_at.elapsed() < length {
-                connection.call().await?;
-                calls += 1;
-            }
-            Ok::<u64, BoxError>(calls)
-        });
-    }
-
-    let calls = tasks.join_all().await.into_iter().sum::<Result<_, _>>()?;
-    Ok((calls, started_at.elapsed()))
 }

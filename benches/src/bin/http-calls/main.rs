@@ -6,14 +6,24 @@
 mod client;
 mod servers;
 
-use std::{net::SocketAddr, process::ExitCode, time::Duration};
+use std::{
+    net::SocketAddr,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 use clap::Parser;
-use tokio::runtime::{Builder, Runtime};
+use tokio::{
+    runtime::{Builder, Runtime},
+    task::JoinSet,
+};
 
-use self::client::Connection;
+use self::{client::Connection, servers::PATH};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// As most clients send it. The responses are too small to be compressed.
+const HEADERS: &str = "Accept-Encoding: gzip\r\n";
 
 /// The share of axum's calls per second that `/api` must reach.
 const RATIO_MIN: f64 = 0.7;
@@ -73,8 +83,8 @@ fn main() -> Result<ExitCode, BoxError> {
 
 /// Returns the body of the response, if both servers send the same.
 async fn same_response(axum: SocketAddr, rpcnet: SocketAddr, request: &str) -> Result<String, BoxError> {
-    let expected = Connection::open(axum, request).await?.call().await?.to_owned();
-    let found = Connection::open(rpcnet, request).await?.call().await?.to_owned();
+    let expected = Connection::open(axum).await?.post(PATH, HEADERS, request).await?.to_owned();
+    let found = Connection::open(rpcnet).await?.post(PATH, HEADERS, request).await?.to_owned();
 
     if found != expected {
         return Err(format!("the responses differ: {expected} from axum, {found} from RpcNet").into());
@@ -90,20 +100,45 @@ async fn measure(
 ) -> Result<Round, BoxError> {
     let mut connections = Vec::new();
     for _ in 0..args.connections {
-        let mut connection = Connection::open(address, request).await?;
-        connection.call().await?;
+        let mut connection = Connection::open(address).await?;
+        connection.post(PATH, HEADERS, request).await?;
         connections.push(connection);
     }
 
     let busy_time = || servers.metrics().worker_total_busy_duration(0);
     let busy_before = busy_time();
-    let (calls, elapsed) = client::drive(connections, Duration::from_millis(args.millis)).await?;
+    let (calls, elapsed) = drive(connections, request, Duration::from_millis(args.millis)).await?;
     let busy = busy_time() - busy_before;
 
     Ok(Round {
         calls_per_second: calls as f64 / elapsed.as_secs_f64(),
         busy_micros: busy.as_secs_f64() * 1e6 / calls as f64,
     })
+}
+
+/// Makes one call after the other on each connection, for about `length`. Returns the number of calls, and the exact time.
+async fn drive(
+    connections: Vec<Connection>,
+    request: &str,
+    length: Duration,
+) -> Result<(u64, Duration), BoxError> {
+    let started_at = Instant::now();
+
+    let mut tasks = JoinSet::new();
+    for mut connection in connections {
+        let request = request.to_owned();
+        tasks.spawn(async move {
+            let mut calls = 0;
+            while started_at.elapsed() < length {
+                connection.post(PATH, HEADERS, &request).await?;
+                calls += 1;
+            }
+            Ok::<u64, BoxError>(calls)
+        });
+    }
+
+    let calls = tasks.join_all().await.into_iter().sum::<Result<_, _>>()?;
+    Ok((calls, started_at.elapsed()))
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {

@@ -1,6 +1,7 @@
 //! The servers of Redis and PostgreSQL, on Unix sockets. They end when they are dropped.
 
 use std::{
+    path::PathBuf,
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -24,13 +25,19 @@ const TABLES: &str = "
 
 pub(super) struct Databases {
     postgres: TestPostgres,
+    folder: TempDir,
     redis: Vec<(Child, TempDir)>,
 }
 
 impl Databases {
-    pub(super) fn start() -> Self {
+    pub(super) fn start() -> Result<Self, BoxError> {
         let settings = ["fsync=on", "shared_buffers=128MB", "max_connections=200"];
-        Self { postgres: TestPostgres::spawn_with(&settings), redis: Vec::new() }
+        Ok(Self { postgres: TestPostgres::spawn_with(&settings), folder: TempDir::new()?, redis: Vec::new() })
+    }
+
+    /// Creates an empty folder, which is removed together with the databases.
+    pub(super) fn add_folder(&self) -> Result<PathBuf, BoxError> {
+        Ok(TempDir::new_in(&self.folder)?.keep())
     }
 
     /// Starts an empty server without persistence, and returns its URL.
@@ -51,7 +58,8 @@ impl Databases {
     }
 
     /// Creates a database with this number of earlier requests, and returns its URL.
-    pub(super) fn add_postgres(&self, name: &str, records: u32) -> Result<String, BoxError> {
+    pub(super) fn add_postgres(&self, records: u32) -> Result<String, BoxError> {
+        let name = fastrand::u64(..);
         self.postgres.sql(&format!("CREATE DATABASE bench_{name}"));
         let url = format!("{}&dbname=bench_{name}", self.postgres.url());
 

@@ -1,15 +1,16 @@
-//! The cost of request ids: `cargo run --release -p rpcnet-bench --features stores -- keyed`. It needs `redis-server` and PostgreSQL.
+//! The cost of request ids, durable methods and components: `cargo run --release -p rpcnet-bench --features stores -- keyed`.
+//! It needs `redis-server` and PostgreSQL.
 //!
-//! Each variant has three workers and a client of `App`. The variants alternate within each round.
+//! Each side of a row has three workers and a client of `App`. The two sides alternate within each round.
 
+mod caller;
 mod databases;
+mod handlers;
+#[path = "../../http-calls/client.rs"]
+mod http;
 mod service;
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, time::Duration};
 
 use clap::ValueEnum;
 
@@ -18,17 +19,14 @@ use self::{databases::Databases, service::Cluster};
 use crate::{
     BoxError,
     args::{Args, Point},
-    net::Certificates,
     process::{self, Role},
-    process_group::{Measurement, ProcessGroup, Program},
-    services::{
-        self,
-        workload::{Framework, Workload},
-    },
+    process_group::{ProcessGroup, Program},
     spread::Spread,
 };
 
-const LOAD: Point = Point { bytes: 0, callers: 64 };
+/// The lines in a small and in a large message.
+const LINES: [usize; 2] = [1, 100];
+
 const FEW_RECORDS: u32 = 100_000;
 const MANY_RECORDS: u32 = 1_000_000;
 
@@ -39,103 +37,166 @@ const LIMITS: &str = "entries_max=100000000&bytes_max=4000000000";
 const SETTLED_WINDOW: &str = "window=30s";
 const SETTLING_TIME: Duration = Duration::from_secs(105);
 
-/// The compared measurements.
-const ROWS: [(&str, &str); 8] = [
-    ("settled", "plain"),
-    ("generated", "plain"),
-    ("supplied", "plain"),
-    ("supplied", "tarpc"),
-    ("redis", "redis_by_hand"),
-    ("postgres", "postgres_by_hand"),
-    ("redis_million", "redis"),
-    ("postgres_million", "postgres"),
-];
+/// A comparison of two kinds of calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub(crate) enum Row {
+    /// Keyed calls at old workers, against plain calls
+    Settled,
+    /// `#[rpc(keyed)]` at new workers, against plain calls
+    Generated,
+    /// The caller's request id at new workers, against plain calls
+    Supplied,
+    /// Keyed calls over HTTP at new workers, against plain ones
+    Http,
+    /// Records in Redis, against `SET NX` and `SET` in the handler
+    Redis,
+    /// A million records in Redis, against 100 000
+    RedisMillion,
+    /// Records in PostgreSQL, against `INSERT` and `UPDATE` in the handler
+    Record,
+    /// `commit`, against an `INSERT` in the handler's transaction
+    Commit,
+    /// The same with one caller
+    CommitAlone,
+    /// `commit` with a million records, against 100 000
+    CommitMillion,
+    /// `start` and `status_within`, against a call of the durable method
+    Start,
+    /// The `status` of a finished request, against a `SELECT` in the handler
+    Status,
+    /// A started, cancelled and undone request, against a call of the durable method
+    Undo,
+    /// Calls of one caller to a component of its process, against `in_process`
+    Component,
+}
 
-pub(crate) fn compare(args: &Args) -> Result<(), BoxError> {
-    println!("{}\n", crate::report::describe_method(args));
-    let mut databases = Databases::start();
-    let mut groups = start_groups(args, &mut databases)?;
+/// The store of one side, or the database of its handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    Memory,
+    /// New processes for each round, because a handover costs most in the first seconds of a worker.
+    NewMemory,
+    SettledMemory,
+    Redis(u32),
+    Postgres(u32),
+}
 
-    let (supplied, certificates) = (Workload::from_name("app-keyed")?, Certificates::generate()?);
-    let mut rounds = BTreeMap::<_, Vec<_>>::new();
+type Side = (Variant, Setup);
 
-    for _ in 0..args.rounds {
-        // New processes for each round, because a handover costs most in the first seconds of a worker.
-        for (name, framework) in [("tarpc", Framework::Tarpc), ("supplied", Framework::RpcNet)] {
-            rounds.entry(name).or_default().push(services::measure(
-                supplied,
-                framework,
-                args,
-                &certificates,
-            )?);
-        }
-        for (name, group) in &mut groups {
-            rounds.entry(*name).or_default().push(group.measure(LOAD, args.duration)?);
+impl Row {
+    /// Returns the measured side, the other one, and the number of callers.
+    fn sides(self) -> (Side, Side, usize) {
+        let plain = (Variant::Plain, Setup::Memory);
+        let redis = |records| (Variant::Supplied, Setup::Redis(records));
+        let postgres = |variant| (variant, Setup::Postgres(FEW_RECORDS));
+
+        match self {
+            Self::Settled => ((Variant::Supplied, Setup::SettledMemory), plain, 64),
+            Self::Generated => ((Variant::Generated, Setup::NewMemory), plain, 64),
+            Self::Supplied => ((Variant::Supplied, Setup::NewMemory), plain, 64),
+            Self::Http => ((Variant::HttpKeyed, Setup::NewMemory), (Variant::HttpPlain, Setup::Memory), 64),
+            Self::Redis => (redis(FEW_RECORDS), (Variant::RedisByHand, Setup::Redis(0)), 64),
+            Self::RedisMillion => (redis(MANY_RECORDS), redis(FEW_RECORDS), 64),
+            Self::Record => (postgres(Variant::Supplied), postgres(Variant::RecordByHand), 32),
+            Self::Commit => (postgres(Variant::Commit), postgres(Variant::CommitByHand), 64),
+            Self::CommitAlone => (postgres(Variant::Commit), postgres(Variant::CommitByHand), 1),
+            Self::CommitMillion => {
+                ((Variant::Commit, Setup::Postgres(MANY_RECORDS)), postgres(Variant::Commit), 64)
+            }
+            Self::Start => (postgres(Variant::Start), postgres(Variant::Durable), 32),
+            Self::Status => (postgres(Variant::Status), postgres(Variant::StatusByHand), 32),
+            Self::Undo => (postgres(Variant::Undo), postgres(Variant::Durable), 32),
+            Self::Component => ((Variant::Component, Setup::Memory), (Variant::InProcess, Setup::Memory), 1),
         }
     }
+}
 
-    print_table(&rounds);
+pub(crate) fn compare(args: &Args, rows: &[Row]) -> Result<(), BoxError> {
+    println!("{}\n", crate::report::describe_method(args));
+    println!("| row | callers | lines | calls/s | against | ratio | ratio of processor time |");
+    println!("|---|---:|---:|---:|---:|---:|---:|");
+
+    let mut summary = Vec::new();
+    for row in if rows.is_empty() { Row::value_variants() } else { rows } {
+        summary.extend(measure(*row, args)?);
+    }
+    println!("\nsummary: {}", summary.join(" "));
     Ok(())
 }
 
-fn start_groups(
-    args: &Args,
-    databases: &mut Databases,
-) -> Result<Vec<(&'static str, ProcessGroup)>, BoxError> {
-    let program = Program::own(args.malloc)?;
-    let start = |variant: Variant, url: String| {
-        let name = variant.to_possible_value().ok_or("the variant has no name")?.get_name().to_owned();
-        ProcessGroup::start(["run-keyed"; 2], &[name, url], service::WORKERS, &program, Ok)
-    };
+/// Prints the lines of a row, and returns their parts of the summary.
+fn measure(row: Row, args: &Args) -> Result<Vec<String>, BoxError> {
+    let (own, other, callers) = row.sides();
+    let mut databases = Databases::start()?;
+    let mut own_group = start(own, args, &mut databases)?;
+    let mut other_group = start(other, args, &mut databases)?;
 
-    // The client joins at its first measurement, and must then know the workers for long enough too.
-    let mut settled = start(Variant::Supplied, format!("memory?{LIMITS}&{SETTLED_WINDOW}"))?;
-    settled.measure(LOAD, args.duration)?;
-    let started_at = Instant::now();
+    let mut summary = Vec::new();
+    for lines in LINES {
+        // The callers take the length of the payload as their number of lines.
+        let point = Point { bytes: lines, callers };
 
-    let mut with_stores = vec![("redis_by_hand", start(Variant::RedisByHand, databases.add_redis()?)?)];
-    for (name, records) in [("redis", FEW_RECORDS), ("redis_million", MANY_RECORDS)] {
-        let url = databases.add_redis()?;
-        let mut group = start(Variant::Supplied, format!("{url}?{LIMITS}&window=1h&may_lose_writes=true"))?;
-
-        while databases::redis_keys(&url)? < records {
-            group.measure(LOAD, Duration::from_millis(500))?;
+        let mut rounds = Vec::new();
+        for _ in 0..args.rounds {
+            if own.1 == Setup::NewMemory {
+                own_group = start(own, args, &mut databases)?;
+            }
+            rounds
+                .push([own_group.measure(point, args.duration)?, other_group.measure(point, args.duration)?]);
         }
-        with_stores.push((name, group));
+
+        let [own_rate, other_rate] =
+            [0, 1].map(|side| Spread::of(rounds.iter().map(|round| round[side].calls_per_second)).median);
+        let ratio =
+            Spread::of(rounds.iter().map(|[own, other]| own.calls_per_second / other.calls_per_second));
+        let time = Spread::of(rounds.iter().map(|[own, other]| other.cpu_per_call / own.cpu_per_call)).median;
+
+        let name = name_of(&row)?;
+        println!(
+            "| {name} | {callers} | {lines} | {own_rate:.0} | {other_rate:.0} | {ratio:.2} | {time:.2} |"
+        );
+        summary.push(format!("{name}_{lines}={:.2}", ratio.median));
     }
-
-    for (name, variant, records) in [
-        ("postgres_by_hand", Variant::PostgresByHand, FEW_RECORDS),
-        ("postgres", Variant::Postgres, FEW_RECORDS),
-        ("postgres_million", Variant::Postgres, MANY_RECORDS),
-    ] {
-        with_stores.push((name, start(variant, databases.add_postgres(name, records)?)?));
-    }
-
-    let mut groups = vec![
-        ("settled", settled),
-        ("plain", start(Variant::Plain, "memory".to_owned())?),
-        ("generated", start(Variant::Generated, format!("memory?{LIMITS}"))?),
-    ];
-    groups.extend(with_stores);
-
-    std::thread::sleep(SETTLING_TIME.saturating_sub(started_at.elapsed()));
-    Ok(groups)
+    Ok(summary)
 }
 
-fn print_table(rounds: &BTreeMap<&str, Vec<Measurement>>) {
-    let rates = |name: &str| rounds.get(name).into_iter().flatten().map(|measured| measured.calls_per_second);
-    let mut summary = Vec::new();
+fn start((variant, setup): Side, args: &Args, databases: &mut Databases) -> Result<ProcessGroup, BoxError> {
+    let url = match setup {
+        Setup::Memory | Setup::NewMemory => format!("memory?{LIMITS}"),
+        Setup::SettledMemory => format!("memory?{LIMITS}&{SETTLED_WINDOW}"),
+        Setup::Redis(_) => databases.add_redis()?,
+        Setup::Postgres(records) => databases.add_postgres(records)?,
+    };
+    let store = match setup {
+        Setup::Redis(1..) => format!("{url}?{LIMITS}&window=1h&may_lose_writes=true"),
+        _ => url.clone(),
+    };
 
-    println!("| keyed calls | calls/s | against | calls/s | ratio |\n|---|---:|---|---:|---:|");
-    for (keyed, other) in ROWS {
-        let ratio = Spread::of(rates(keyed).zip(rates(other)).map(|(keyed, other)| keyed / other));
-        let [own_rate, other_rate] = [keyed, other].map(|name| Spread::of(rates(name)));
+    let mut program = Program::own(args.malloc)?;
+    program.variables.push((service::HTTP_PORTS_VARIABLE, databases.add_folder()?.into()));
+    let mut group =
+        ProcessGroup::start(["run-keyed"; 2], &[name_of(&variant)?, store], service::WORKERS, &program, Ok)?;
 
-        println!("| {keyed} | {own_rate:.0} | {other} | {other_rate:.0} | {ratio:.2} |");
-        summary.push(format!("{keyed}_vs_{other}={:.2}", ratio.median));
+    let load = Point { bytes: 1, callers: 64 };
+    match setup {
+        Setup::SettledMemory => {
+            // The client joins at its first measurement, and must then know the workers for long enough too.
+            group.measure(load, args.duration)?;
+            std::thread::sleep(SETTLING_TIME);
+        }
+        Setup::Redis(records) => {
+            while databases::redis_keys(&url)? < records {
+                group.measure(load, Duration::from_millis(500))?;
+            }
+        }
+        _ => {}
     }
-    println!("\nsummary: {}", summary.join(" "));
+    Ok(group)
+}
+
+fn name_of(value: &impl ValueEnum) -> Result<String, BoxError> {
+    Ok(value.to_possible_value().ok_or("the value has no name")?.get_name().to_owned())
 }
 
 /// Runs the client of `servers`, or without them a worker, until its standard input is closed.
