@@ -8,12 +8,16 @@ use std::{
 
 use rpcnet::workspace::StoreUrl;
 use sqlx::{
-    ConnectOptions, Connection, Executor, PgConnection, PgPool, Row,
+    ConnectOptions, Executor, PgConnection, PgPool, Row,
     postgres::{PgConnectOptions, PgPoolOptions},
 };
 
 use super::tls::{self, TlsDefault};
 use crate::error::{DatabaseError, READ_ONLY, within};
+
+/// The time after its check at a release in which the pool hands out a connection without another one. It suffices for a handler that has
+/// waited for the connection. With more, idle connections to a primary that has just gone silent would pass too, and their queries hang.
+const CHECK_LIFETIME: Duration = Duration::from_millis(1);
 
 /// The source of the options of new connections.
 pub(crate) enum Target {
@@ -51,14 +55,17 @@ impl Target {
         let pool = PgPoolOptions::new()
             .max_connections(connections_max)
             .test_before_acquire(false)
-            .after_connect(move |connection, _| Box::pin(check_for_pool(timeout, check_writable(connection))))
-            .before_acquire(move |connection, _| {
-                Box::pin(
-                    async move { check_for_pool(timeout, check_writable(connection)).await.map(|()| true) },
-                )
+            .after_connect(move |connection, _| Box::pin(check_for_pool(timeout, connection)))
+            .before_acquire(move |connection, usage| {
+                Box::pin(async move {
+                    if usage.idle_for >= CHECK_LIFETIME {
+                        check_for_pool(timeout, connection).await?;
+                    }
+                    Ok(true)
+                })
             })
             .after_release(move |connection, _| {
-                Box::pin(async move { check_for_pool(timeout, connection.ping()).await.map(|()| true) })
+                Box::pin(async move { check_for_pool(timeout, connection).await.map(|()| true) })
             });
         hosts.pool.insert(pool.connect_lazy_with(renewed(&hosts.options[0]))).clone()
     }
@@ -114,12 +121,9 @@ impl Hosts {
     }
 }
 
-/// Runs a check of a pool's connection. After an error, sqlx closes the connection without waiting for the server.
-async fn check_for_pool<E: Into<DatabaseError>>(
-    timeout: Duration,
-    check: impl Future<Output = Result<(), E>>,
-) -> Result<(), sqlx::Error> {
-    within(timeout, check).await.map_err(|error| io::Error::other(error).into())
+/// Checks a connection of the pool. After an error, sqlx closes the connection without waiting for the server.
+async fn check_for_pool(timeout: Duration, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    within(timeout, check_writable(connection)).await.map_err(|error| io::Error::other(error).into())
 }
 
 async fn open(options: &PgConnectOptions) -> Result<PgConnection, DatabaseError> {

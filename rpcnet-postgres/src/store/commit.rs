@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rpcnet::store::{ClaimedRecord, RequestOutcome, StoreError, StoredResponse};
-use sqlx::{AssertSqlSafe, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Connection, Postgres, Transaction};
 use tokio::time::{Instant, sleep};
 
 use super::records::Records;
@@ -82,11 +82,14 @@ async fn complete_and_commit(
     let bytes =
         if claimed.is_durable() { Some(response.to_bytes()) } else { records.bytes_to_store(response) };
 
-    // PgBouncer does not always support a named statement. And with literals, the log of the handler's pool could get the response.
+    // A named statement saves a round trip. PgBouncer does not always support one, so the connection must have one already.
+    let is_named = transaction.cached_statements_size() > 0;
+
+    // With literals, the log of the handler's pool could get the response, so the statement cannot share a message with `COMMIT`.
     let (schema, limit) = (&records.database.schema, limit_lock_waits(settings.timeout));
     let complete = format!("SELECT {schema}.complete($1::uuid, $2, $3, $4) FROM {limit}");
     let complete = sqlx::query_scalar(AssertSqlSafe(complete))
-        .persistent(false)
+        .persistent(is_named)
         .bind(format!("{:032x}", claimed.record.to_bits()))
         .bind(claimed.fence.cast_signed())
         .bind(bytes)

@@ -37,7 +37,7 @@ impl FunctionCalls {
         Self { batches: GroupCommit::new(database.clone(), 1), database, setup }
     }
 
-    /// Calls a function, such as `try_finish(…)`, and returns its result as text. Sets `may_have_run` once it can commit.
+    /// Calls a function, such as `finish(…)`, and returns its result as text. Sets `may_have_run` once it can commit.
     pub(super) async fn call(
         &self,
         record: RecordId,

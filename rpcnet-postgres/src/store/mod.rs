@@ -111,8 +111,8 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// # Cost
 ///
-/// A new request takes one more commit, or two without [`commit`](Self::commit). A repeat takes one read. A record with a small
-/// response takes 400 to 700 bytes. Clones share the connections.
+/// A new request takes one more commit, or two without [`commit`](Self::commit). Concurrent requests share them. A repeat
+/// takes one read. A record with a small response takes 400 to 700 bytes. Clones share the connections.
 #[derive(Clone)]
 pub struct PostgresStore {
     records: Arc<Records>,

@@ -204,9 +204,8 @@ impl Records {
             format!("finish({}, {fence}, '{state}', {})", uuid(record.to_bits()), bytea(response.as_deref()));
 
         let write = async {
-            // This function can share its transaction, but only the schema of durable methods has it.
-            if self.requests.is_installed()
-                && self.flushed.call(record, &format!("try_{finish}"), &mut false).await? == "true"
+            if let Some(shared) = self.shared_finish(&finish, outcome)
+                && self.flushed.call(record, &shared, &mut false).await? == "true"
             {
                 return Ok(Some(true));
             }
@@ -217,6 +216,17 @@ impl Records {
             Some(false) => Err(StoreError::Fenced),
             None => Err(StoreError::UnknownFormat),
         }
+    }
+
+    /// Returns the form of a call of `finish` that can share its transaction. A locked record would delay the whole batch.
+    fn shared_finish(&self, finish: &str, outcome: &RequestOutcome) -> Option<String> {
+        // This function skips a locked record, but only the schema of durable methods has it.
+        if self.requests.is_installed() {
+            return Some(format!("try_{finish}"));
+        }
+
+        // After the other outcomes, the transaction of the handler often still has the lock.
+        matches!(outcome, RequestOutcome::Responded(_)).then(|| finish.to_owned())
     }
 
     /// Returns whether the execution with this fence has committed, or `None` if another one has taken over.

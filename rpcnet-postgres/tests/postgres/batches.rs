@@ -1,4 +1,4 @@
-//! Concurrent claims share a transaction.
+//! Concurrent claims or responses share a transaction.
 
 use rpcnet::{CallInvoker, Reason, prelude::*};
 use rpcnet_postgres::{
@@ -72,6 +72,34 @@ async fn concurrent_claims_share_a_transaction_and_get_their_own_results() {
         postgres.sql("SELECT count(*) = 20 AND count(DISTINCT claimed_in) < 10 FROM rpcnet.records"),
         "t"
     );
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn concurrent_responses_share_a_transaction() {
+    let postgres = start_postgres();
+
+    expect_numbers(1, start_calls(&start_server(&postgres).await, 40)).await;
+
+    let transactions = "count(DISTINCT xmin::text) < 20";
+    let select = format!("SELECT count(*), {transactions} FROM rpcnet.records WHERE state = 'responded'");
+    assert_eq!(postgres.sql(&select), "40|t");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_slow_response_makes_no_other_one_time_out() {
+    let postgres = start_postgres();
+    extract_first_record(&postgres).await;
+    postgres.sql(&format!(
+        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1000); RETURN NEW; END';
+         CREATE TRIGGER stall BEFORE UPDATE ON rpcnet.records FOR EACH ROW WHEN (NEW.id = '{}') EXECUTE FUNCTION stall()",
+        postgres.sql("SELECT id FROM first")
+    ));
+
+    expect_numbers(2, start_calls(&start_server(&postgres).await, 10).split_off(1)).await;
+
+    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.records WHERE state = 'responded'"), "9");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rpcnet::{CallError, Executed, Reason, store::StoreError};
 use rpcnet_postgres::{
     CommitError,
-    sqlx::{ConnectOptions, Executor, PgPool},
+    sqlx::{ConnectOptions, Executor, PgPool, postgres::PgPoolOptions},
 };
 
 use crate::{
@@ -313,4 +313,23 @@ async fn the_statement_log_of_the_handler_gets_no_response() {
 
     log.assert_contains(&["rpcnet.complete"]);
     assert_eq!(["secret", "736563726574"].map(|form| log.count(&["rpcnet.complete", form])), [0, 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_commit_names_its_statement_only_on_a_connection_that_has_named_one() {
+    let postgres = start_postgres();
+    let mut server = TestServer::start(&postgres.url()).await;
+    let pool = PgPoolOptions::new().max_connections(1).connect(&postgres.url()).await.unwrap();
+
+    for (id, is_named) in [(1, false), (2, true)] {
+        let call = server.start_payment(id).await;
+        let mut transaction = pool.begin().await.unwrap();
+        sqlx::query("SELECT 1").persistent(is_named).execute(&mut *transaction).await.unwrap();
+        call.commit(&server.store, transaction, Ok(1)).await.unwrap();
+
+        let named =
+            pool.fetch_all("SELECT FROM pg_prepared_statements WHERE statement LIKE '%.complete(%'").await;
+        assert_eq!(named.unwrap().len(), usize::from(is_named));
+    }
 }

@@ -629,3 +629,39 @@ async fn the_store_and_the_leases_work_through_pgbouncer_in_transaction_mode() {
         assert_eq!(fenced.await.unwrap().unwrap(), 7);
     }
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_pool_of_the_store_returns_no_connection_that_has_gone_silent_after_a_short_pause() {
+    let postgres = start_postgres();
+    // The short timeout below would not suffice to create the tables on a busy machine.
+    PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
+
+    let proxy = TestProxy::start(postgres.socket(), Duration::ZERO);
+    let url = format!("postgres://postgres@{}/postgres?connections=1&timeout=8s", proxy.address());
+    let store = PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap();
+
+    sqlx::raw_sql("INSERT INTO ledger VALUES (1)").execute(store.pool()).await.unwrap();
+    while store.pool().num_idle() == 0 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    sleep(Duration::from_millis(2)).await;
+    proxy.silence_open_connections();
+
+    let insert = sqlx::raw_sql("INSERT INTO ledger VALUES (2)").execute(store.pool());
+    timeout(PATIENCE, insert).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_pool_whose_connections_are_never_idle_notices_a_read_only_server() {
+    let postgres = start_postgres();
+    let url = format!("{}&connections=1&{PATIENT}", postgres.url());
+    let store = PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap();
+
+    let mut connection = store.pool().acquire().await.unwrap();
+    sqlx::raw_sql("SET default_transaction_read_only = on").execute(&mut *connection).await.unwrap();
+
+    let insert = sqlx::raw_sql("INSERT INTO ledger VALUES (1)").execute(store.pool());
+    tokio::join!(insert, async { drop(connection) }).0.unwrap();
+}
