@@ -35,6 +35,9 @@ const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(10);
 /// - each further worker that is older than all before it, while those are new. These are about ln n of n workers.
 ///
 /// A list of addresses has its own ranking. Each member of a cluster can come before the target in that of other clients.
+///
+/// The time in a UUIDv7 saves no query. A client that has not learned of a new worker yet sends a new id to the earlier one, so an id
+/// can have a record there although it is later than all that this worker has reported.
 pub(super) async fn possible_owners(
     call: &Call<'_>,
     turn: &mut Turn<'_>,

@@ -264,6 +264,22 @@ async fn a_new_worker_gets_only_the_request_ids_without_a_record() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_time_ordered_id_that_is_younger_than_its_worker_runs_once_although_a_process_lacks_that_worker() {
+    let cluster = Cluster::with_old_workers(1..3).await;
+    let stale = cluster.process(1, 1..3).await;
+    cluster.start_worker(3).await;
+    let current = cluster.process(2, 1..4).await;
+
+    // Each id is later than all that the old workers have seen. Some clocks are an hour ahead.
+    for millis in (1..=60).map(|number| number + number / 20 * 3_600_000) {
+        let id = uuid::Builder::from_unix_timestamp_millis(millis, &[0; 10]).into_uuid();
+        let first = stale.payments.pay(id, 10).await.unwrap();
+        assert_eq!(current.payments.pay(id, 10).await.unwrap(), first);
+    }
+    cluster.assert_paid_once(60);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_id_is_found_after_several_workers_have_joined_and_its_first_owner_has_left() {
     let cluster = Cluster::with_old_workers(1..2).await;
     let mut paid = Vec::new();

@@ -74,11 +74,26 @@ pub(crate) async fn run_seed(duration: Duration, seed: u64, store: StoreKind) ->
     tally
 }
 
+/// Returns a random id, or a time-ordered one from a clock that is up to an hour off. Workers must treat both alike.
+fn new_request_id(end: Instant, random: u128) -> Uuid {
+    const HOUR_MILLIS: u64 = 3_600_000;
+    let now_millis = 1000 * HOUR_MILLIS - end.saturating_duration_since(Instant::now()).as_millis() as u64;
+
+    let [kind, counter @ .., _, _, _, _, _] = random.to_le_bytes();
+    let millis = match kind % 6 {
+        0 => now_millis - HOUR_MILLIS,
+        1 => now_millis,
+        2 => now_millis + HOUR_MILLIS,
+        _ => return Uuid::from_u128(random),
+    };
+    uuid::Builder::from_unix_timestamp_millis(millis, &counter).into_uuid()
+}
+
 impl TestCaller {
     async fn call_until(self, end: Instant, mut rng: Rng) {
         while Instant::now() < end {
             let response_bytes = [8, 8, 200, 3_000, 8_000][rng.usize(0..5)];
-            let (id, amount) = (Uuid::from_u128(rng.u128(..)), rng.u64(1..1000));
+            let (id, amount) = (new_request_id(end, rng.u128(..)), rng.u64(1..1000));
             let request = KeyedRequest {
                 id,
                 amount,
