@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rpcnet::{
     RequestStatus,
     prelude::*,
-    requests::{RequestsClient, UndoState},
+    requests::{RequestInfo, RequestsClient, UndoState},
 };
 
 use super::{
@@ -20,8 +20,8 @@ use crate::{
     services::messages::{Content, Echoed, Message},
 };
 
-/// The pause between two looks at an undo, for whose end no call can wait.
-const UNDO_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause between two reads of a request. No call waits for the end of a run or of an undo.
+const SHOW_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct VariantCaller {
     variant: Variant,
@@ -91,12 +91,18 @@ impl Clients {
     async fn start_and_undo(&self, message: Message) -> Result<Message, BoxError> {
         let id = Uuid::new_v4();
         self.orders.start().hold(id, message.clone()).await?;
-        self.requests.cancel(id).await?;
+        self.wait_until(id, |request| request.failures > 0).await?;
 
-        while self.requests.show(id).await?.is_some_and(|request| request.undo != Some(UndoState::Done)) {
-            tokio::time::sleep(UNDO_INTERVAL).await;
-        }
+        self.requests.cancel(id).await?;
+        self.wait_until(id, |request| request.undo == Some(UndoState::Done)).await?;
         Ok(message)
+    }
+
+    async fn wait_until(&self, id: Uuid, condition: fn(&RequestInfo) -> bool) -> Result<(), BoxError> {
+        while !condition(&self.requests.show(id).await?.ok_or("the request is not stored")?) {
+            tokio::time::sleep(SHOW_INTERVAL).await;
+        }
+        Ok(())
     }
 }
 

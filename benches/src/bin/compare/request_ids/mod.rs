@@ -65,7 +65,7 @@ pub(crate) enum Row {
     Start,
     /// The `status` of a finished request, against a `SELECT` in the handler
     Status,
-    /// A started, cancelled and undone request, against a call of the durable method
+    /// A request that fails, and that `RequestsClient` cancels and reads until it is undone, against a call of the durable method
     Undo,
     /// Calls of one caller to a component of its process, against `in_process`
     Component,
@@ -114,8 +114,8 @@ impl Row {
 
 pub(crate) fn compare(args: &Args, rows: &[Row]) -> Result<(), BoxError> {
     println!("{}\n", crate::report::describe_method(args));
-    println!("| row | callers | lines | calls/s | against | ratio | ratio of processor time |");
-    println!("|---|---:|---:|---:|---:|---:|---:|");
+    println!("| row | callers | lines | calls/s | against | ratio |");
+    println!("|---|---:|---:|---:|---:|---:|");
 
     let mut summary = Vec::new();
     for row in if rows.is_empty() { Row::value_variants() } else { rows } {
@@ -150,12 +150,9 @@ fn measure(row: Row, args: &Args) -> Result<Vec<String>, BoxError> {
             [0, 1].map(|side| Spread::of(rounds.iter().map(|round| round[side].calls_per_second)).median);
         let ratio =
             Spread::of(rounds.iter().map(|[own, other]| own.calls_per_second / other.calls_per_second));
-        let time = Spread::of(rounds.iter().map(|[own, other]| other.cpu_per_call / own.cpu_per_call)).median;
 
         let name = name_of(&row)?;
-        println!(
-            "| {name} | {callers} | {lines} | {own_rate:.0} | {other_rate:.0} | {ratio:.2} | {time:.2} |"
-        );
+        println!("| {name} | {callers} | {lines} | {own_rate:.0} | {other_rate:.0} | {ratio:.2} |");
         summary.push(format!("{name}_{lines}={:.2}", ratio.median));
     }
     Ok(summary)
