@@ -197,9 +197,11 @@ impl AppBuilder {
         is_deployed: bool,
     ) -> Result<App, StartError> {
         self.environment.warn_about_unused_seeds();
+        let own_node = worker.as_ref().and_then(|_| node.visible_node(node.local_node_id()));
+        let balancer = self.balancer.own_server(own_node.and_then(|own| own.rpc_addr));
         let registry = match self.source {
-            Some(source) => source.into_inner()(node.call_transport(), self.balancer),
-            None => WorkerRegistry::new(&node, self.balancer),
+            Some(source) => source.into_inner()(node.call_transport(), balancer),
+            None => WorkerRegistry::new(&node, balancer),
         };
         let client = new_client(registry, self.token);
         http.set_client(&client);

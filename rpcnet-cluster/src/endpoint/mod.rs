@@ -73,6 +73,7 @@ pub(crate) struct EndpointFactory {
     peer_groups: Arc<PeerGroups>,
     connect_timeout: Duration,
     cluster_name: Option<Arc<str>>,
+    own_addr: Option<SocketAddr>,
     node_reports: mpsc::Sender<NodeReport>,
 }
 
@@ -85,6 +86,7 @@ impl EndpointFactory {
             peer_groups: Arc::default(),
             connect_timeout,
             cluster_name: None,
+            own_addr: None,
             node_reports,
         }
     }
@@ -92,7 +94,8 @@ impl EndpointFactory {
     pub(crate) fn with_settings(self, balancer: &Balancer) -> Self {
         let peer_groups = Arc::new(PeerGroups::new(balancer.ejection));
         let cluster_name = balancer.cluster_name.clone();
-        Self { peer_groups, connect_timeout: balancer.connect_timeout, cluster_name, ..self }
+        let Balancer { connect_timeout, own_addr, .. } = *balancer;
+        Self { peer_groups, connect_timeout, cluster_name, own_addr, ..self }
     }
 
     /// Creates the endpoint of one process. Does not connect. If `identity` is set and the transport verifies identities, it
@@ -112,6 +115,7 @@ impl EndpointFactory {
             .cluster_request_ids(Arc::clone(&self.request_ids))
             .optional_cluster_name(self.cluster_name.as_deref())
             .skip_starting_server()
+            .own_server(self.own_addr == Some(addr))
             .connect_lazy();
         Arc::new(Endpoint {
             instance,

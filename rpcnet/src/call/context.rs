@@ -282,7 +282,8 @@ impl Context {
 
     /// Returns the IP address and port of the client.
     ///
-    /// It is `None` for a call in the same process, and for a transport without such addresses, such as Unix domain sockets.
+    /// A worker of an `App` that calls itself has the address of its server. The result is `None` for an `in_process` client, and for a
+    /// transport without such addresses, such as Unix domain sockets.
     pub fn peer(&self) -> Option<SocketAddr> {
         self.inner.peer.address
     }
@@ -555,7 +556,7 @@ impl Context {
 
     /// Returns whether the server is shutting down. The call can continue until the end of the grace period.
     ///
-    /// Always `false` for a call in the same process.
+    /// Always `false` for an `in_process` client.
     pub fn is_draining(&self) -> bool {
         self.drain_notice().is_some_and(DrainNotice::is_draining)
     }

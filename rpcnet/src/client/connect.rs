@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use super::{capacity::CapacityWaiters, connection::ClientConnection};
 use crate::{
     base::{Executed, Reason, Status, background},
-    transport::{Address, Transport, resolver::is_resolving},
+    transport::{Address, Transport, pipes, resolver::is_resolving},
     wire::{CloseReason, Connection, Limits, Role},
 };
 
@@ -108,6 +108,8 @@ pub(super) struct Connector {
     pub(super) is_keyed_only: bool,
     /// Whether connecting fails at once if the server does not serve yet.
     pub(super) skips_starting: bool,
+    /// Whether the address is that of a server in this process.
+    pub(super) is_own_server: bool,
     pub(super) cluster_name: Option<Arc<str>>,
     pub(super) compression: bool,
     /// Whether the connections run in the background runtime instead of that of the caller.
@@ -148,7 +150,10 @@ impl Connector {
         let address = || self.address.clone();
         let dial_error = |error| self.dial_error(error);
         self.address.check_connectable().map_err(dial_error)?;
-        let stream = self.transport.connect(&self.address).await.map_err(dial_error)?;
+
+        let own_addr = if self.is_own_server { self.address.socket_addr() } else { None };
+        let stream = pipes::with_own_addr(own_addr, self.transport.connect(&self.address)).await;
+        let stream = stream.map_err(dial_error)?;
 
         let connection =
             Connection::new(Role::Connector, self.limits, tokio::time::Instant::now().into_std())

@@ -4,8 +4,8 @@
 //! `allow_plaintext` on the builder of the [server](crate::ServerBuilder::allow_plaintext) and of the
 //! [channel](crate::ChannelBuilder::allow_plaintext).
 
-// The transports are `tcp`, `unix`, `tls`, `quic`, and a network in `memory`. `system` selects TCP or a Unix socket by the address, and
-// `conformance` has the tests that each transport must pass.
+// The transports are `tcp`, `unix`, `tls`, `quic`, and a network in `memory`. `system` selects TCP or a Unix socket by the address, `pipes`
+// replaces the socket within a process, and `conformance` has the tests that each transport must pass.
 
 mod accepted_connection;
 pub(crate) mod address;
@@ -17,6 +17,7 @@ mod connect_schedule;
 pub(crate) mod dual_stack;
 mod identity;
 pub mod memory;
+pub(crate) mod pipes;
 #[cfg(feature = "quic")]
 pub mod quic;
 pub(crate) mod resolver;

@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use super::{
     AcceptedConnection, Address, BACKLOG, BoxFuture, BoxStream, Listener, Transport,
     any_address::{connect_to_any, listen_on_any},
+    pipes::{self, PipeListener},
 };
 
 /// Unencrypted TCP.
@@ -38,7 +39,12 @@ impl Tcp {
         let listen = |addr| open_listener(self.check_addr_allowed(addr)?);
         let listener = listen_on_any(with_ipv4_fallback(at.resolve().await?), listen)?;
         let local_addr = listener.local_addr()?;
-        Ok(Box::new(TcpSocketListener { listener, local_addr, send_buffer }))
+        Ok(Box::new(TcpSocketListener {
+            listener,
+            pipes: PipeListener::new(local_addr),
+            local_addr,
+            send_buffer,
+        }))
     }
 
     fn check_addr_allowed(self, addr: SocketAddr) -> io::Result<SocketAddr> {
@@ -70,9 +76,12 @@ impl Transport for Tcp {
         Box::pin(async move {
             let connect = move |addr| async move {
                 tcp.check_addr_allowed(addr)?;
-                connect_socket(new_socket(addr)?, addr).await
+                if let Some(pipe) = pipes::connect(addr) {
+                    return Ok(pipe);
+                }
+                Ok(configure_stream(connect_socket(new_socket(addr)?, addr).await?, SendBuffer::Short))
             };
-            Ok(configure_stream(connect_to_any(to.resolve().await?, connect).await?, SendBuffer::Short))
+            connect_to_any(to.resolve().await?, connect).await
         })
     }
 
@@ -175,6 +184,7 @@ fn set_options(stream: &TcpStream, send_buffer: SendBuffer) -> io::Result<()> {
 #[derive(Debug)]
 struct TcpSocketListener {
     listener: TcpListener,
+    pipes: PipeListener,
     local_addr: SocketAddr,
     send_buffer: SendBuffer,
 }
@@ -185,6 +195,10 @@ impl Listener for TcpSocketListener {
     }
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AcceptedConnection>> {
+        if let Poll::Ready(accepted) = self.pipes.poll_accept(cx) {
+            return Poll::Ready(Ok(accepted));
+        }
+
         let (stream, peer) = ready!(self.listener.poll_accept(cx))?;
         Poll::Ready(Ok(AcceptedConnection::new(configure_stream(stream, self.send_buffer), peer)))
     }

@@ -1,6 +1,7 @@
 //! One wiring for all services in one process, and for each in its own.
 
 mod layouts;
+mod own_calls;
 mod start;
 mod stop;
 

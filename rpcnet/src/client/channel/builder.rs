@@ -60,6 +60,7 @@ impl ChannelBuilder {
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
             is_keyed_only: false,
             skips_starting: false,
+            is_own_server: false,
             cluster_name: None,
             compression: cfg!(feature = "lz4"),
             is_in_background: false,
@@ -72,6 +73,13 @@ impl ChannelBuilder {
     #[doc(hidden)]
     pub fn skip_starting_server(mut self) -> Self {
         self.connector.skips_starting = true;
+        self
+    }
+
+    /// Sets whether the address is that of a server in this process, which TCP then reaches without a socket. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn own_server(mut self, is_own: bool) -> Self {
+        self.connector.is_own_server = is_own;
         self
     }
 

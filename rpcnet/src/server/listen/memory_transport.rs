@@ -5,11 +5,8 @@ use std::io;
 use tokio::sync::mpsc;
 
 use crate::transport::{
-    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Peer, Transport,
+    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Peer, Transport, pipes,
 };
-
-/// The maximum number of unread bytes in each direction: about one frame.
-const BUFFER_BYTES: usize = 64 << 10;
 
 /// Passes connections to the accept loop of a server, on behalf of another client.
 #[derive(Debug)]
@@ -22,11 +19,10 @@ pub(crate) struct LocalTransport {
 impl Transport for LocalTransport {
     fn connect<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async {
-            let (client, server) = tokio::io::duplex(BUFFER_BYTES);
-            let accepted =
-                AcceptedConnection::new(Box::new(server), self.peer).with_identity(self.identity.clone());
+            let (client, server) = pipes::pair();
+            let accepted = AcceptedConnection::new(server, self.peer).with_identity(self.identity.clone());
             self.server.send(accepted).await.map_err(|_| io::Error::other("the server is shutting down"))?;
-            Ok(Box::new(client) as BoxStream)
+            Ok(client)
         })
     }
 
