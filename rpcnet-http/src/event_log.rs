@@ -57,7 +57,9 @@ impl EventLog {
                 self.partition = None;
                 ("good", format!("network partition healed after {} s", duration.as_secs()))
             }
-            ClusterEvent::MassFailure { nodes } => ("bad", format!("{} nodes crashed together", nodes.len())),
+            ClusterEvent::MassFailure { nodes } => {
+                ("bad", format!("a large part of the cluster crashed (nodes: {})", nodes.len()))
+            }
             ClusterEvent::Lagged { dropped } => {
                 // The end of the partition can be among the dropped events.
                 self.partition = None;

@@ -39,7 +39,7 @@ pub(super) fn log_event(event: &ClusterEvent) {
             tracing::warn!(
                 minority = minority.len(),
                 majority = majority.len(),
-                ?minority,
+                minority_ids = ?minority,
                 "network partition detected"
             );
         }
@@ -47,7 +47,7 @@ pub(super) fn log_event(event: &ClusterEvent) {
             tracing::warn!(
                 minority = minority.len(),
                 majority = majority.len(),
-                ?minority,
+                minority_ids = ?minority,
                 "network partition changed"
             );
         }
@@ -58,7 +58,7 @@ pub(super) fn log_event(event: &ClusterEvent) {
             tracing::info!(rejoined = rejoined.len(), ?missing, ?duration, "network partition healed");
         }
         ClusterEvent::MassFailure { nodes } => {
-            tracing::warn!(count = nodes.len(), ?nodes, "many nodes have crashed");
+            tracing::warn!(count = nodes.len(), ?nodes, "a large part of the cluster has crashed");
         }
         ClusterEvent::Lagged { .. } => {}
     }

@@ -138,9 +138,9 @@ fn for_run(request: &RequestInfo) -> Advice {
         Situation::Failed => {
             Advice::new("remove the cause of this error, and the workers continue by themselves")
         }
-        Situation::Queued => {
-            Advice::new("a ready worker of its method takes it within seconds, unless all are full")
-        }
+        Situation::Queued => Advice::new(
+            "a ready worker of its method takes it within seconds, unless all are full, or are older than the release that stored it",
+        ),
         Situation::Running => Advice::new(
             "if this lasts, find out what it waits for. A step that hangs fails after its timeout, 5 min by default, and runs again",
         ),
