@@ -175,12 +175,16 @@ async fn no_call_fails_when_the_first_address_dies() {
 async fn a_caller_finds_the_workers_that_its_first_address_has_lost_before_it_died() {
     let network = TestNetwork::new();
     let (_workers, calls) = start_calls(&network).await;
+    let _further = [start_worker(&network, 4, 4).await, start_worker(&network, 5, 5).await];
+    sleep(Duration::from_secs(10)).await;
 
-    network.0.partition(&[TestNetwork::ip(1)], &[2, 3].map(TestNetwork::ip));
-    wait_until(async || calls.client.registry().worker_count() == 1).await;
+    // The caller would leave a single node before that has lost the others.
+    let first_side = [1, 4].map(TestNetwork::ip);
+    network.0.partition(&first_side, &[2, 3, 5].map(TestNetwork::ip));
+    wait_until(async || calls.client.registry().worker_count() == 2).await;
 
-    network.0.kill(TestNetwork::ip(1));
-    calls.assert_move_to(&[2, 3]).await;
+    first_side.into_iter().for_each(|ip| network.0.kill(ip));
+    calls.assert_move_to(&[2, 3, 5]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,6 +263,81 @@ async fn a_caller_leaves_a_worker_that_is_cut_off_from_the_others() {
     network.0.partition(&[TestNetwork::ip(1)], &[2, 3].map(TestNetwork::ip));
     sleep(Duration::from_secs(30)).await;
     calls.assert_move_to(&[2, 3]).await;
+}
+
+/// Starts so many workers that an isolated one suspects none of the others, and a caller that follows the first one.
+async fn start_large_cluster(network: &TestNetwork) -> (Vec<RunningApp>, ResilientClient) {
+    let mut workers = Vec::new();
+    for host in 1..=16 {
+        workers.push(start_worker(network, host, host).await);
+    }
+
+    sleep(Duration::from_secs(30)).await;
+    (workers, network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap())
+}
+
+/// Checks for a minute that the callers have a current list with exactly these hosts.
+async fn assert_keep_listing(callers: &[ResilientClient], hosts: impl IntoIterator<Item = u8>) {
+    let expected = BTreeSet::from_iter(hosts.into_iter().map(TestNetwork::ip));
+    for _ in 0..60 {
+        for registry in callers.iter().map(ResilientClient::registry) {
+            let listed = BTreeSet::from_iter(registry.workers().iter().map(|worker| worker.addr.ip()));
+            assert_eq!((&listed, registry.staleness()), (&expected, None));
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_leave_an_isolated_worker_and_do_not_return_to_its_longer_list() {
+    let network = TestNetwork::new();
+    let (mut workers, caller) = start_large_cluster(&network).await;
+
+    network.0.partition(&[TestNetwork::ip(1)], &Vec::from_iter((2..=17).map(TestNetwork::ip)));
+    sleep(Duration::from_secs(30)).await;
+    let late_caller = network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap();
+    sleep(Duration::from_secs(30)).await;
+
+    let _joined = start_worker(&network, 17, 17).await;
+    for worker in workers.drain(4..) {
+        worker.stop().await;
+    }
+    sleep(Duration::from_secs(60)).await;
+    assert_keep_listing(&[caller, late_caller], [2, 3, 4, 17]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_stay_with_an_isolated_worker_if_all_others_are_silent() {
+    let network = TestNetwork::new();
+    let (_workers, caller) = start_large_cluster(&network).await;
+
+    (2..=16).for_each(|host| network.0.cut_off(TestNetwork::ip(host)));
+    sleep(Duration::from_secs(30)).await;
+    let late_caller = network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap();
+
+    assert_keep_listing(&[caller, late_caller], 1..=16).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_prefer_the_list_of_an_isolated_worker_to_one_that_has_found_no_cluster() {
+    let network = TestNetwork::new();
+    let (_workers, _) = start_large_cluster(&network).await;
+
+    for host in 1..=16 {
+        let others = Vec::from_iter((host + 1..=17).map(TestNetwork::ip));
+        network.0.partition(&[TestNetwork::ip(host)], &others);
+    }
+    let _alone = start_worker(&network, 17, 17).await;
+    sleep(Duration::from_secs(30)).await;
+
+    // Each one starts at a random seed.
+    let mut callers = Vec::new();
+    for _ in 0..8 {
+        let seeds = [("RPCNET_SEEDS", "10.0.0.1:7001,10.0.0.17:7001")];
+        callers.push(network.app(CALLER_HOST, &seeds).connect().await.unwrap());
+    }
+    sleep(Duration::from_secs(30)).await;
+    assert_keep_listing(&callers, 1..=16).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -172,6 +172,11 @@ impl ClusterMembership {
         self.inner.joined.clone()
     }
 
+    /// Returns a receiver that is true while neither members nor seeds respond to this node, and its view has several members.
+    pub(crate) fn watch_cut_off(&self) -> watch::Receiver<bool> {
+        self.inner.publisher.is_cut_off.subscribe()
+    }
+
     /// Returns a receiver that is true while this node waits for its first list of members. It changes only once.
     pub(crate) fn watch_loading(&self) -> watch::Receiver<bool> {
         self.inner.is_loading.clone()

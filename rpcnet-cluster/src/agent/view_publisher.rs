@@ -33,6 +33,8 @@ pub(super) struct ViewPublisher {
     /// Whether a server of the node rejects writes without the quorum.
     pub(super) has_quorum_gate: AtomicBool,
     pub(super) presence: Arc<RwLock<Presence>>,
+    /// Whether the node is isolated from several members. Its view then does not change.
+    pub(super) is_cut_off: rpcnet::workspace::watch::Sender<bool>,
     /// The minority and the majority of the current network partition.
     partition: Mutex<Option<[Vec<NodeId>; 2]>>,
 }
@@ -46,6 +48,7 @@ impl ViewPublisher {
             quorum_problems: Mutex::default(),
             has_quorum_gate: AtomicBool::new(false),
             presence: Arc::default(),
+            is_cut_off: rpcnet::workspace::watch::Sender::new(false),
             partition: Mutex::default(),
         }
     }
@@ -113,6 +116,7 @@ impl ViewPublisher {
         // A single silent peer can as well have crashed. Each keyed call of the survivor would then wait for it.
         let is_cut_off = is_isolated && self.view.read(|nodes| nodes.len() > 2);
         self.presence.write().renew(now, if is_cut_off { Some(now) } else { stalled_at });
+        self.is_cut_off.send_if_modified(|current| std::mem::replace(current, is_cut_off) != is_cut_off);
     }
 
     /// Returns the quorum, and whether it is still valid at the time `now`. It expires if the driver did not run, for example

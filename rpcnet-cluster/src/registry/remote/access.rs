@@ -1,6 +1,6 @@
 //! Opens the registry feed of a node, and searches several nodes for a suitable one.
 
-use std::{collections::BTreeSet, fmt::Display, net::SocketAddr, sync::Arc, time::Duration};
+use std::{fmt::Display, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     agent::resolver::{Resolver, lookup},
-    base::{IDENTITY_TAG, Node, NodeId},
+    base::{IDENTITY_TAG, Node},
 };
 
 /// The time limit for connecting to a node and receiving its complete snapshot.
@@ -98,22 +98,20 @@ impl FeedAccess {
         addrs
     }
 
-    /// Returns the first node whose list has at least `count` running workers besides the `known` ones.
+    /// Returns the first node whose list `accepts` accepts.
     pub(super) async fn find(
         &self,
         nodes: Vec<Candidate>,
-        known: &BTreeSet<NodeId>,
-        count: usize,
+        accepts: impl Fn(&DeltaApplier) -> bool,
     ) -> Option<Candidate> {
         let mut lists = stream::iter(nodes)
             .map(|node| async move { (self.read_list(&node).await, node) })
             .buffer_unordered(CONCURRENT_SNAPSHOTS_MAX);
-        let is_further = |node: &&Node| node.rpc_addr.is_some() && !known.contains(&node.id);
 
         let search = async {
             loop {
                 let (list, node) = lists.next().await?;
-                if list.is_ok_and(|list| list.running_nodes().filter(is_further).count() >= count) {
+                if list.is_ok_and(|list| accepts(&list)) {
                     return Some(node);
                 }
             }

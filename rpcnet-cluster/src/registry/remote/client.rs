@@ -24,8 +24,10 @@ use super::{
         source::{EventSource, SourceEvent},
     },
     access::{Candidate, FeedAccess, SNAPSHOT_TIMEOUT, decode_item, feed_error},
+    cut_off::FollowedList,
     delta_applier::DeltaApplier,
     outage::{Outage, describe_start},
+    protocol::CUT_OFF_TAG,
 };
 use crate::base::{Backoff, ClusterEvent, Interface, Node, NodeId};
 use crate::membership::is_loopback;
@@ -47,7 +49,8 @@ pub(super) const WORKERS_PER_ROUND: usize = 3;
 /// The number of failed workers that are remembered.
 const FAILED_WORKERS_MAX: usize = 8;
 
-/// The pauses before the searches for the larger side of a partition. They start with a feed, and again when a worker fails.
+/// The pauses before the searches for the larger side of a partition. They start with a feed, and again when a worker fails, or the
+/// followed node is isolated.
 const SEARCH_DELAYS: [Duration; 6] = {
     const fn secs(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -192,7 +195,7 @@ impl Follower {
             {
                 let nodes = addrs.iter().copied().map(Candidate::from).collect();
 
-                self.found = self.access.find(nodes, &BTreeSet::new(), 0).await;
+                self.found = self.access.find(nodes, |_| true).await;
                 if self.found.is_some() {
                     continue;
                 }
@@ -369,6 +372,9 @@ impl Follower {
                 self.failed_workers.push_front(node.clone());
                 self.search.schedule(0);
             }
+            if matches!(&event, ClusterEvent::TagsChanged(node) if node.tag(CUT_OFF_TAG).is_some()) {
+                self.search.schedule(0);
+            }
 
             event.map_rpc_addr(|node| self.call_addr(node));
             self.send(SourceEvent::Cluster(event)).await?;
@@ -377,39 +383,41 @@ impl Follower {
         Ok(())
     }
 
-    /// Asks the workers that have failed last, and the configured addresses that the list lacks.
-    ///
-    /// Only the workers that this list lacks count for them. A node that is cut off may not have noticed it yet.
+    /// Asks the workers that have failed last, and the configured addresses that the list lacks. If the followed node is isolated, it has
+    /// lost all workers of its list.
     fn start_search(&mut self) {
-        let round = self.search.next.map_or(0, |(_, round)| round);
-        self.search.schedule(round + 1);
+        let followed = FollowedList::of(&self.applier);
 
-        // The announced addresses can have failed only for a while, so this search never ends.
+        // A port-forward and an isolation can end at any time, so their searches never end.
+        let round = self.search.next.map_or(0, |(_, round)| round) + 1;
+        let is_endless = self.forwarded.is_some() || followed.is_cut_off;
+        self.search.schedule(if is_endless { round.min(SEARCH_DELAYS.len() - 1) } else { round });
+
+        let access = self.access.clone();
+        let workers = self.applier.workers().filter_map(|worker| self.candidate(worker));
         if self.forwarded.is_some() {
-            self.search.schedule((round + 1).min(SEARCH_DELAYS.len() - 1));
-
-            let workers = self.applier.workers().filter_map(|worker| self.candidate(worker));
             let nodes = fastrand::choose_multiple(workers, WORKERS_PER_ROUND);
-            let access = self.access.clone();
-            self.search.running.spawn(async move { access.find(nodes, &BTreeSet::new(), 0).await });
+            self.search.running.spawn(async move { access.find(nodes, |_| true).await });
             return;
         }
 
-        let known = BTreeSet::from_iter(self.applier.workers().map(|worker| worker.id));
-        let known_addrs =
-            BTreeSet::from_iter(self.applier.workers().filter_map(|worker| self.announced_addr(worker)));
+        let (mut nodes, known_addrs) = if followed.is_cut_off {
+            (fastrand::choose_multiple(workers, WORKERS_PER_ROUND), BTreeSet::new())
+        } else {
+            let failed = self.failed_workers.iter().filter(|worker| !followed.workers.contains(&worker.id));
+            let failed = failed.filter_map(|worker| self.candidate(worker)).take(WORKERS_PER_ROUND);
+            (failed.collect(), workers.filter_map(|worker| worker.address.socket_addr()).collect())
+        };
 
-        let failed = self.failed_workers.iter().filter(|worker| !known.contains(&worker.id));
-        let failed = failed.filter_map(|worker| self.candidate(worker));
-        let mut nodes = Vec::from_iter(failed.take(WORKERS_PER_ROUND));
-
-        let (access, addresses) = (self.access.clone(), self.addresses.clone());
+        let addresses = self.addresses.clone();
         self.search.running.spawn(async move {
             let missing =
                 access.resolve(&addresses).await.into_iter().filter(|addr| !known_addrs.contains(addr));
-            nodes.extend(missing.take(WORKERS_PER_ROUND).map(Candidate::from));
+            nodes.extend(
+                fastrand::choose_multiple(missing, WORKERS_PER_ROUND).into_iter().map(Candidate::from),
+            );
 
-            access.find(nodes, &known, known.len() + 1).await
+            access.find(nodes, |list| followed.is_worse_than(list)).await
         });
     }
 

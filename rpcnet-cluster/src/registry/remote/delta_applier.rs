@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::protocol::{FeedUpdate, ObservedNode, RemovedNode, WireNode};
+use super::protocol::{CUT_OFF_TAG, FeedUpdate, ObservedNode, RemovedNode, WireNode};
 use crate::{
     base::{ClusterEvent, DRAINING_TAG, Node, NodeId},
     membership::{SEED_BACKOFF_MAX, STREAM_SYNC_TIMEOUT},
@@ -84,6 +84,12 @@ impl DeltaApplier {
         let selected = entries
             .filter(move |entry| is_running == (!entry.suspected && entry.node.tag(DRAINING_TAG).is_none()));
         selected.map(|entry| &entry.node)
+    }
+
+    /// Returns whether the followed node is isolated, so that its list does not change.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let mut confirmed = self.nodes.values().filter(|entry| !self.unconfirmed.contains(&entry.node.id));
+        confirmed.any(|entry| entry.node.tag(CUT_OFF_TAG).is_some())
     }
 
     /// Returns whether the snapshot of the followed node is complete.

@@ -11,6 +11,7 @@
 mod access;
 mod builder;
 mod client;
+mod cut_off;
 mod delta_applier;
 mod feed;
 #[cfg(test)]

@@ -14,6 +14,9 @@ pub(super) const NODES_PER_MESSAGE_MAX: usize = 32;
 /// The metadata in which a client names the cluster that it expects.
 pub(super) const CLUSTER_METADATA: &str = "rpcnet-cluster";
 
+/// The tag of the node that sends the feed, while it is isolated from its cluster. Only the feed has it, and gossip does not.
+pub(super) const CUT_OFF_TAG: &str = "rpcnet.cut_off";
+
 /// Returns the name of a cluster as a valid value of metadata.
 pub(super) fn cluster_value(name: &str) -> String {
     name.escape_debug().take(512).collect()

@@ -13,7 +13,7 @@ use rpcnet::{
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{
-    super::source::NodeEvents,
+    cut_off::MarkedEvents,
     feed::FeedPublisher,
     protocol::{CLUSTER_METADATA, RegistryFeed, RegistryFeedServer, cluster_value},
 };
@@ -24,7 +24,7 @@ const STREAM_BUFFER: usize = 1;
 
 /// Creates the feed service of a member. Does not keep the node running.
 pub(in crate::registry) fn feed_service(cluster: &ClusterMembership) -> impl Service + use<> {
-    let feed = FeedPublisher::start(NodeEvents::new(cluster));
+    let feed = FeedPublisher::start(MarkedEvents::new(cluster));
     let cluster_name = cluster_value(cluster.cluster_name());
     let is_worker = cluster.visible_node(cluster.local_node_id()).is_some_and(|node| node.rpc_addr.is_some());
     RegistryFeedServer::new(FeedService { feed, cluster_name, is_worker, is_joined: cluster.watch_joined() })
