@@ -265,6 +265,18 @@ async fn a_caller_leaves_a_worker_that_is_cut_off_from_the_others() {
     calls.assert_move_to(&[2, 3]).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_caller_finds_the_larger_side_of_a_partition_by_the_workers_that_have_failed() {
+    let network = TestNetwork::new();
+    let (_workers, calls) = start_calls(&network).await;
+    let _further = [start_worker(&network, 4, 4).await, start_worker(&network, 5, 5).await];
+    sleep(Duration::from_secs(10)).await;
+
+    network.0.partition(&[1, 4].map(TestNetwork::ip), &[2, 3, 5].map(TestNetwork::ip));
+    sleep(Duration::from_secs(30)).await;
+    calls.assert_move_to(&[2, 3, 5]).await;
+}
+
 /// Starts so many workers that an isolated one suspects none of the others, and a caller that follows the first one.
 async fn start_large_cluster(network: &TestNetwork) -> (Vec<RunningApp>, ResilientClient) {
     let mut workers = Vec::new();
@@ -293,17 +305,19 @@ async fn callers_leave_an_isolated_worker_and_do_not_return_to_its_longer_list()
     let network = TestNetwork::new();
     let (mut workers, caller) = start_large_cluster(&network).await;
 
-    network.0.partition(&[TestNetwork::ip(1)], &Vec::from_iter((2..=17).map(TestNetwork::ip)));
+    network.0.partition(&[TestNetwork::ip(1)], &Vec::from_iter((2..=19).map(TestNetwork::ip)));
     sleep(Duration::from_secs(30)).await;
     let late_caller = network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap();
     sleep(Duration::from_secs(30)).await;
 
-    let _joined = start_worker(&network, 17, 17).await;
-    for worker in workers.drain(4..) {
+    for host in 17..=19 {
+        workers.push(start_worker(&network, host, host).await);
+    }
+    for worker in workers.drain(7..16) {
         worker.stop().await;
     }
     sleep(Duration::from_secs(60)).await;
-    assert_keep_listing(&[caller, late_caller], [2, 3, 4, 17]).await;
+    assert_keep_listing(&[caller, late_caller], (2..=7).chain(17..=19)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -319,21 +333,24 @@ async fn callers_stay_with_an_isolated_worker_if_all_others_are_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_prefer_the_list_of_an_isolated_worker_to_one_that_has_found_no_cluster() {
+async fn callers_keep_the_whole_list_while_gossip_is_blocked_between_most_workers() {
     let network = TestNetwork::new();
     let (_workers, _) = start_large_cluster(&network).await;
 
+    // Only the workers 15 and 16 still reach each other, and 17 finds no cluster.
     for host in 1..=16 {
-        let others = Vec::from_iter((host + 1..=17).map(TestNetwork::ip));
-        network.0.partition(&[TestNetwork::ip(host)], &others);
+        let first_other = if host == 15 { 17 } else { host + 1 };
+        network
+            .0
+            .partition(&[TestNetwork::ip(host)], &Vec::from_iter((first_other..=17).map(TestNetwork::ip)));
     }
     let _alone = start_worker(&network, 17, 17).await;
-    sleep(Duration::from_secs(30)).await;
+    sleep(Duration::from_secs(60)).await;
 
     // Each one starts at a random seed.
     let mut callers = Vec::new();
-    for _ in 0..8 {
-        let seeds = [("RPCNET_SEEDS", "10.0.0.1:7001,10.0.0.17:7001")];
+    for _ in 0..12 {
+        let seeds = [("RPCNET_SEEDS", "10.0.0.1:7001,10.0.0.16:7001,10.0.0.17:7001")];
         callers.push(network.app(CALLER_HOST, &seeds).connect().await.unwrap());
     }
     sleep(Duration::from_secs(30)).await;

@@ -354,7 +354,7 @@ impl Follower {
             Some(found) = self.search.running.join_next() => {
                 self.found = found.ok().flatten();
                 if self.found.is_some() {
-                    return Err(feed_error("another node leads to more workers"));
+                    return Err(feed_error("another node has a better list of workers"));
                 }
                 Vec::new()
             }
@@ -401,13 +401,16 @@ impl Follower {
             return;
         }
 
-        let (mut nodes, known_addrs) = if followed.is_cut_off {
-            (fastrand::choose_multiple(workers, WORKERS_PER_ROUND), BTreeSet::new())
+        let failed = self.failed_workers.iter().filter(|worker| !followed.workers.contains(&worker.id));
+        let failed = failed.filter_map(|worker| self.candidate(worker));
+        let mut nodes = Vec::from_iter(failed.take(WORKERS_PER_ROUND));
+
+        let mut known_addrs = BTreeSet::new();
+        if followed.is_cut_off {
+            nodes.extend(fastrand::choose_multiple(workers, WORKERS_PER_ROUND));
         } else {
-            let failed = self.failed_workers.iter().filter(|worker| !followed.workers.contains(&worker.id));
-            let failed = failed.filter_map(|worker| self.candidate(worker)).take(WORKERS_PER_ROUND);
-            (failed.collect(), workers.filter_map(|worker| worker.address.socket_addr()).collect())
-        };
+            known_addrs.extend(workers.filter_map(|worker| worker.address.socket_addr()));
+        }
 
         let addresses = self.addresses.clone();
         self.search.running.spawn(async move {

@@ -84,18 +84,19 @@ impl FollowedList {
 
     /// Returns whether the client should move to `other`.
     ///
-    /// The list of an isolated node ranks between one worker and two. While gossip is blocked everywhere, a restarted worker lists only
-    /// itself, and the earlier list still works.
+    /// The list of an isolated node counts half, so only a side with most of its workers replaces it. If gossip is blocked between all
+    /// hosts, that list still works, while the others have only the workers of one host.
     pub(super) fn is_worse_than(&self, other: &DeltaApplier) -> bool {
-        let running = other.running_nodes().filter(|node| node.rpc_addr.is_some());
-        if self.is_cut_off {
-            return !other.is_cut_off() && running.count() > 1;
-        }
-        if other.is_cut_off() && self.workers.len() > 1 {
-            return false;
-        }
+        let running = Vec::from_iter(other.running_nodes().filter(|node| node.rpc_addr.is_some()));
 
         // Only the workers that this list lacks count. A node that is cut off may not have noticed it yet.
-        running.filter(|worker| !self.workers.contains(&worker.id)).count() > self.workers.len()
+        let further = running.iter().filter(|worker| !self.workers.contains(&worker.id)).count();
+        let is_larger = further > self.workers.len();
+
+        match (self.is_cut_off, other.is_cut_off()) {
+            (true, false) => running.len() * 2 > self.workers.len(),
+            (false, true) => is_larger && running.len() > self.workers.len() * 2,
+            _ => is_larger,
+        }
     }
 }
