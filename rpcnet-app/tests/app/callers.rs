@@ -337,6 +337,13 @@ async fn callers_keep_the_whole_list_while_gossip_is_blocked_between_most_worker
     let network = TestNetwork::new();
     let (_workers, _) = start_large_cluster(&network).await;
 
+    // Each one asks random workers.
+    let mut early_callers = Vec::new();
+    for _ in 0..12 {
+        early_callers.push(network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap());
+    }
+    sleep(Duration::from_secs(70)).await;
+
     // Only the workers 15 and 16 still reach each other, and 17 finds no cluster.
     for host in 1..=16 {
         let first_other = if host == 15 { 17 } else { host + 1 };
@@ -345,7 +352,7 @@ async fn callers_keep_the_whole_list_while_gossip_is_blocked_between_most_worker
             .partition(&[TestNetwork::ip(host)], &Vec::from_iter((first_other..=17).map(TestNetwork::ip)));
     }
     let _alone = start_worker(&network, 17, 17).await;
-    sleep(Duration::from_secs(60)).await;
+    assert_keep_listing(&early_callers, 1..=16).await;
 
     // Each one starts at a random seed.
     let mut callers = Vec::new();

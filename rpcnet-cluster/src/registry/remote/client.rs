@@ -58,6 +58,10 @@ const SEARCH_DELAYS: [Duration; 6] = {
     [secs(1), secs(2), secs(4), secs(8), secs(16), secs(32)]
 };
 
+/// The round with which the search starts when the followed node is isolated: 8 s. If gossip is blocked everywhere, the other nodes need
+/// that time to suspect their members. Until then, the list of a small side looks like that of the whole cluster.
+const FIRST_ROUND_IF_CUT_OFF: usize = 3;
+
 /// Receives the address of each node whose feed has ended, with the reason.
 pub(super) type FeedEnds = mpsc::Sender<(Address, Status)>;
 
@@ -373,7 +377,7 @@ impl Follower {
                 self.search.schedule(0);
             }
             if matches!(&event, ClusterEvent::TagsChanged(node) if node.tag(CUT_OFF_TAG).is_some()) {
-                self.search.schedule(0);
+                self.search.schedule(FIRST_ROUND_IF_CUT_OFF);
             }
 
             event.map_rpc_addr(|node| self.call_addr(node));
