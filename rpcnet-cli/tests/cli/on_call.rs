@@ -165,6 +165,7 @@ async fn call_forever(checkout: CheckoutClient<ResilientClient>, fault: String) 
 }
 
 struct Shop {
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only a test with PostgreSQL replaces a node"))]
     nodes: Vec<TestNode>,
     cluster: TestCluster,
 }
