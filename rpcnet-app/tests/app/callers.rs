@@ -66,6 +66,17 @@ async fn start_calls(network: &TestNetwork) -> (Vec<RunningApp>, Calls) {
     (workers, calls)
 }
 
+/// Like [`start_calls`], with the workers 1 to 5.
+async fn start_calls_to_five(network: &TestNetwork) -> (Vec<RunningApp>, Calls) {
+    let (mut workers, calls) = start_calls(network).await;
+    for host in 4..=5 {
+        workers.push(start_worker(network, host, host).await);
+    }
+
+    sleep(Duration::from_secs(10)).await;
+    (workers, calls)
+}
+
 struct Calls {
     client: ResilientClient,
     results: Arc<Mutex<Vec<Result<u8, String>>>>,
@@ -174,11 +185,9 @@ async fn no_call_fails_when_the_first_address_dies() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_finds_the_workers_that_its_first_address_has_lost_before_it_died() {
     let network = TestNetwork::new();
-    let (_workers, calls) = start_calls(&network).await;
-    let _further = [start_worker(&network, 4, 4).await, start_worker(&network, 5, 5).await];
-    sleep(Duration::from_secs(10)).await;
+    let (_workers, calls) = start_calls_to_five(&network).await;
 
-    // The caller would leave a single node before that has lost the others.
+    // Two nodes, because the caller leaves a single isolated one before its list shrinks.
     let first_side = [1, 4].map(TestNetwork::ip);
     network.0.partition(&first_side, &[2, 3, 5].map(TestNetwork::ip));
     wait_until(async || calls.client.registry().worker_count() == 2).await;
@@ -268,9 +277,7 @@ async fn a_caller_leaves_a_worker_that_is_cut_off_from_the_others() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_finds_the_larger_side_of_a_partition_by_the_workers_that_have_failed() {
     let network = TestNetwork::new();
-    let (_workers, calls) = start_calls(&network).await;
-    let _further = [start_worker(&network, 4, 4).await, start_worker(&network, 5, 5).await];
-    sleep(Duration::from_secs(10)).await;
+    let (_workers, calls) = start_calls_to_five(&network).await;
 
     network.0.partition(&[1, 4].map(TestNetwork::ip), &[2, 3, 5].map(TestNetwork::ip));
     sleep(Duration::from_secs(30)).await;
@@ -337,7 +344,7 @@ async fn callers_keep_the_whole_list_while_gossip_is_blocked_between_most_worker
     let network = TestNetwork::new();
     let (_workers, _) = start_large_cluster(&network).await;
 
-    // Each one asks random workers.
+    // Each caller asks random workers, so one of twelve meets the pair. The wait ends the searches that follow their start.
     let mut early_callers = Vec::new();
     for _ in 0..12 {
         early_callers.push(network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap());

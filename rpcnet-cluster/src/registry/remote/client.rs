@@ -387,12 +387,13 @@ impl Follower {
         Ok(())
     }
 
-    /// Asks the workers that have failed last, and the configured addresses that the list lacks. If the followed node is isolated, it has
-    /// lost all workers of its list.
+    /// Asks the workers that have failed last, and the configured addresses that the list lacks. An isolated node reports no
+    /// failures, so the search then also asks listed workers and addresses.
     fn start_search(&mut self) {
         let followed = FollowedList::of(&self.applier);
 
-        // A port-forward and an isolation can end at any time, so their searches never end.
+        // Announced addresses can start to work, and the rest of a cluster can become reachable, without any event in the feed.
+        // The search therefore repeats its last round behind a port-forward, and at an isolated node.
         let round = self.search.next.map_or(0, |(_, round)| round) + 1;
         let is_endless = self.forwarded.is_some() || followed.is_cut_off;
         self.search.schedule(if is_endless { round.min(SEARCH_DELAYS.len() - 1) } else { round });

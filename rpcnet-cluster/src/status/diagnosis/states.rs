@@ -38,7 +38,7 @@ impl StalledQuorum {
 
 fn missing_quorum(cause: &str, fix: &str) -> Problem {
     let fix = format!(
-        "{fix}; until then, there is no leader, and a `quorum_gate` rejects writes, but all other calls work"
+        "{fix}; until then, there is no leader, and a `quorum_gate` rejects writes; by default, calls need no quorum"
     );
     Problem::warning("quorum_lost", format!("has no quorum: {cause}"), fix)
 }
