@@ -227,13 +227,8 @@ impl Shop {
 }
 
 fn start(cluster: &mut TestCluster, label: &str, kind: &str, variables: &[(&str, &str)]) -> TestNode {
-    let node = cluster.start_with(label, kind, |command| {
-        command.env_remove("RPCNET_STORE").envs(variables.iter().copied())
-    });
-
-    // A worker joins before it is ready, and the seed learns of its service later.
-    cluster.wait_for(&["members"], &[if label.starts_with("checkout") { "Checkout" } else { "Payments" }]);
-    node
+    cluster
+        .start_with(label, kind, |command| command.env_remove("RPCNET_STORE").envs(variables.iter().copied()))
 }
 
 #[track_caller]

@@ -142,7 +142,8 @@ impl TestCluster {
         self.secrets.path().join(folder).join("security.toml")
     }
 
-    /// Starts a node of a kind that `node.rs` knows, and waits until the seed lists it.
+    /// Starts a node of a kind that `node.rs` knows, and waits until the seed lists it. An app must also have ended its start, unless
+    /// the kind begins with `starting`.
     pub(crate) fn start(&mut self, label: &str, kind: &str) -> TestNode {
         self.start_with(label, kind, |command| command)
     }
@@ -171,7 +172,12 @@ impl TestCluster {
         let [_, gossip, rpc] = Vec::from_iter(line.split(' ').map(str::to_owned)).try_into().unwrap();
 
         self.seed.get_or_insert_with(|| gossip.clone());
-        self.wait_for(&["members"], &[&gossip]);
+        let has_started = |member: &Value| member["state"] != "starting" || kind.starts_with("starting");
+        self.wait_until(&["members", "--json"], "the new node", |output| {
+            let view = serde_json::from_str::<Value>(&output.stdout).unwrap_or_default();
+            let mut members = view["members"].as_array().into_iter().flatten();
+            members.any(|member| member["gossip_address"] == gossip && has_started(member))
+        });
         TestNode { gossip, rpc, process }
     }
 
@@ -201,15 +207,21 @@ impl TestCluster {
     /// Repeats a command until its output contains the texts.
     #[track_caller]
     pub(crate) fn wait_for(&self, arguments: &[&str], texts: &[&str]) -> Output {
+        let has_texts = |output: &Output| texts.iter().all(|text| output.stdout.contains(text));
+        self.wait_until(arguments, &format!("{texts:?}"), has_texts)
+    }
+
+    #[track_caller]
+    fn wait_until(&self, arguments: &[&str], expected: &str, is_done: impl Fn(&Output) -> bool) -> Output {
         let deadline = Instant::now() + PATIENCE;
 
         loop {
             let output = self.run(arguments);
-            if texts.iter().all(|text| output.stdout.contains(text)) {
+            if is_done(&output) {
                 return output;
             }
 
-            assert!(Instant::now() < deadline, "expected {texts:?}:\n{}{}", output.stdout, output.stderr);
+            assert!(Instant::now() < deadline, "expected {expected}:\n{}{}", output.stdout, output.stderr);
             std::thread::sleep(Duration::from_millis(100));
         }
     }
