@@ -37,8 +37,8 @@ pub(crate) const INPUT_BYTES_MAX: u64 = 64 << 20;
 /// The number of workers that are asked for a method's schema at once. Usually the first one has it.
 const CONCURRENT_SCHEMAS_MAX: usize = 3;
 
-/// The time between two reads of the members while a resumable stream or a benchmark runs. A drain takes longer.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two reads of the members while calls run. A drain takes longer, and so does the wait of a call for a ready worker.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn arguments() -> [Arg; 8] {
     [
@@ -201,8 +201,8 @@ impl Invocation {
 
     /// Returns the selected worker, or the same client that programs use, with its load balancing and retries.
     ///
-    /// With `follows`, the client follows the members. A resumable stream or a benchmark can outlive all workers of its start.
-    pub(crate) fn route(&self, follows: bool) -> Route {
+    /// The client follows the members. A call can wait for a starting worker, and a stream can outlive all workers of its start.
+    pub(crate) fn route(&self) -> Route {
         let Cluster { connector, seeds, .. } = &self.cluster;
         let is_routed = self.options.get_route_key().is_some() && !self.arguments.contains_id("worker");
         if is_routed && (self.is_direct || connector.forwarded.is_some()) {
@@ -212,10 +212,9 @@ impl Invocation {
         }
 
         let registry = if !self.is_direct {
-            let views = stream::iter(follows.then(|| self.later_views())).flatten();
             WorkerRegistry::of_views(
                 nodes_of(&self.workers),
-                views,
+                self.later_views(),
                 connector.transport(),
                 connector.balancer(),
             )

@@ -179,13 +179,22 @@ fn sends_metadata_beside_the_token() {
 }
 
 #[test]
+fn calls_a_worker_that_becomes_ready_while_the_call_waits() {
+    let mut cluster = TestCluster::new();
+    // The command reads the members before the schema, so its first view has no ready worker.
+    let _worker = cluster.start("shop-1", "starting until its schema is read");
+
+    cluster.run(&["call", "Orders/worker"]).expect(0, &["shop-1"]);
+}
+
+#[test]
 fn resumes_a_stream_on_a_worker_that_has_joined_since_its_start() {
     let mut cluster = TestCluster::new();
     let first = cluster.start("first", "clock");
     let call = Running::start(&mut cluster.command(&["call", "Ticks/follow"]));
     assert_eq!(call.wait_for_line(|_| true), r#"[0,"first"]"#);
 
-    // The command reads the members each second. After that, it needs no node that it knew at its start.
+    // The command reads the members twice per second. After that, it needs no node that it knew at its start.
     let _second = cluster.start("second", "clock");
     std::thread::sleep(std::time::Duration::from_secs(4));
     drop(first);

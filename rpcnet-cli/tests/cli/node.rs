@@ -10,9 +10,12 @@ use std::{
 use rpcnet::{Address, ServerBuilder, prelude::*};
 use rpcnet_cluster::{Security, prelude::*};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 /// Text that clears the screen, sets the window title, starts a new line, and reverses the rest.
 pub(crate) const HOSTILE: &str = "\x1b[2J\x1b]0;x\x07\u{9b}1m\r\n\u{202e}";
+
+static SCHEMA_READ: Notify = Notify::const_new();
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
@@ -189,6 +192,7 @@ async fn as_child_process() {
 
         let node = match &*kind {
             "no advertise" => node.tag("role", "shop"),
+            "starting until its schema is read" => node.starting(true).advertise(&rpc_addr),
             "padded tag" => node.tag("role", "shop ").advertise(&rpc_addr),
             "http port" => {
                 node.tag("role", "shop").advertise(serve_bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n"))
@@ -205,6 +209,7 @@ async fn as_child_process() {
             node.serve_status(&mut server).unwrap();
         }
         tokio::spawn(server.serve());
+        tokio::spawn(end_start_after_schema_read(node.clone()));
         (node, rpc_addr.to_string())
     };
 
@@ -224,6 +229,11 @@ async fn run_app(label: String, is_starting: bool) {
     app.allow("*", ["spiffe://prod/clients/*"]).run_until(wait_for_end_of_test()).await.unwrap();
 }
 
+async fn end_start_after_schema_read(node: ClusterMembership) {
+    SCHEMA_READ.notified().await;
+    node.remove_tag(rpcnet_cluster::membership::DRAINING_TAG).await;
+}
+
 async fn wait_for_end_of_test() {
     tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await.unwrap().unwrap();
 }
@@ -241,6 +251,14 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
         "clock with tokens" => {
             secured.serve_schema().service(ticks).layer(rpcnet::layer::AuthorizeLayer::new(|request| {
                 request.set_credentials_lifetime(Duration::from_millis(300));
+                Ok(())
+            }))
+        }
+        "starting until its schema is read" => {
+            secured.serve_schema().service(desk).layer(rpcnet::layer::AuthorizeLayer::new(|request| {
+                if request.method() == rpcnet::schema::Schema::METHOD {
+                    SCHEMA_READ.notify_one();
+                }
                 Ok(())
             }))
         }

@@ -88,10 +88,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         call.run_on_all(request_id).await?
     } else {
         let items = item.map(|item| input::lines_of_stdin(invocation.service.clone(), item));
-        let is_resumable = invocation.method.as_ref().is_some_and(|method| method.resume.is_some());
-        let ending = call
-            .run(invocation.route(is_resumable), Request { items, ..invocation.request(request_id) })
-            .await;
+        let ending = call.run(invocation.route(), Request { items, ..invocation.request(request_id) }).await;
         ending.unwrap_or(Ending::NotExecuted)
     };
     Ok(ExitCode::from(ending as u8))
