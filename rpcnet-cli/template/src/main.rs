@@ -16,8 +16,10 @@ async fn main() -> rpcnet::Result<()> {
     let settings = App::from_env()?.components(&components);
     let mut app = services::wire(settings).await?;
 
+    // With HTTPS, the first steps need the certificates and the token that the README names.
     if components.is_empty()
-        && let Some(url) = app.http().url().map(str::to_owned)
+        && let Some(url) =
+            app.http().url().filter(|url| url.starts_with("http:")).map(str::to_owned)
     {
         app = app.task(print_first_steps(url));
     }
