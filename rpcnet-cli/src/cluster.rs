@@ -239,7 +239,7 @@ impl Cluster {
             Ok::<_, CallError>((channel, view))
         };
 
-        let error = match read_own_view(self.entry.with(self.connector.options())).await {
+        let error = match read_own_view(self.connector.renew_token(&self.entry)).await {
             Ok((_, view)) => {
                 // Another worker can have taken over the forwarded port.
                 let is_replaced = self.connector.relay_for(view.node).is_some();
@@ -521,6 +521,26 @@ mod tests {
     fn connector_for_prod() -> Connector {
         let command = clap::Command::new("rpcnet").args(arguments());
         Connector::new(&command.get_matches_from(["rpcnet", "--plaintext", "--cluster", "prod"])).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_new_token_goes_to_rpc_ports_but_not_to_gossip_ports() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "first").unwrap();
+        let words = ["rpcnet", "--plaintext", "--token-file", file.path().to_str().unwrap()];
+        let connector =
+            Connector::new(&clap::Command::new("rpcnet").args(arguments()).get_matches_from(words)).unwrap();
+
+        let (node, rpc) = start("rpcnet").await;
+        let channels =
+            [connector.channel(&rpc.into(), None), connector.gossip_channel(&node.local_addr().into())];
+        std::fs::write(&file, "second").unwrap();
+
+        let tokens = channels.map(|channel| {
+            let channel = connector.renew_token(&channel);
+            Some(channel.default_options().get_metadata()?.get("authorization")?.to_owned())
+        });
+        assert_eq!(tokens, [Some("Bearer second".to_owned()), None]);
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use clap::{Arg, ArgMatches, arg, parser::ValueSource};
 use rpcnet::{
-    Address, CallOptions, Channel, Identity, Metadata,
+    Address, CallInvoker, CallOptions, Channel, Identity, Metadata,
     transport::{Tcp, Transport, tls::Tls},
     workspace::text,
 };
@@ -95,6 +95,14 @@ impl Connector {
     pub(crate) fn options(&self) -> CallOptions {
         let file = self.token_file.as_deref().filter(|path| std::path::Path::new(path).is_file());
         file.and_then(|path| token_options(path).ok()).unwrap_or_else(|| self.options.clone())
+    }
+
+    /// Replaces the token of a channel with the current one. A channel to a gossip port has none, because its node can be any member.
+    pub(crate) fn renew_token(&self, channel: &Channel) -> Channel {
+        match channel.default_options().get_metadata() {
+            Some(_) => channel.with(self.options()),
+            None => channel.clone(),
+        }
     }
 
     /// Returns the transport for the workers of a cluster.
