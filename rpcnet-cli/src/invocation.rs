@@ -19,7 +19,7 @@ use rpcnet::{
         text,
     },
 };
-use rpcnet_cluster::{Node, ResilientClient, Selector, WorkerRegistry};
+use rpcnet_cluster::{Node, ResilientClient, Selector, WorkerRegistry, status::Member};
 use serde::de::IgnoredAny;
 use uuid::Uuid;
 
@@ -199,10 +199,20 @@ impl Invocation {
         self.fallback.clone().filter(|_| is_unreadable(status) || status.reason() == Reason::RequestIdReused)
     }
 
+    /// Returns whether a single call needs later members: a resumable stream, or a call that must wait for a worker.
+    ///
+    /// Any other call keeps its workers, which the seed could lose in a partition. Without a schema, a later worker would get the call
+    /// without its route, request id and timeout.
+    pub(crate) fn needs_later_members(&self) -> bool {
+        let rejects_calls = |member: &Member| matches!(member.condition(), "starting" | "draining");
+        let must_wait = self.workers.iter().all(|worker| worker.member.as_ref().is_some_and(rejects_calls));
+        self.method.as_ref().is_some_and(|method| method.resume.is_some() || must_wait)
+    }
+
     /// Returns the selected worker, or the same client that programs use, with its load balancing and retries.
     ///
-    /// The client follows the members. A call can wait for a starting worker, and a stream can outlive all workers of its start.
-    pub(crate) fn route(&self) -> Route {
+    /// With `follows`, the client follows the members. A resumable stream or a benchmark can outlive all workers of its start.
+    pub(crate) fn route(&self, follows: bool) -> Route {
         let Cluster { connector, seeds, .. } = &self.cluster;
         let is_routed = self.options.get_route_key().is_some() && !self.arguments.contains_id("worker");
         if is_routed && (self.is_direct || connector.forwarded.is_some()) {
@@ -212,9 +222,10 @@ impl Invocation {
         }
 
         let registry = if !self.is_direct {
+            let views = stream::iter(follows.then(|| self.later_views())).flatten();
             WorkerRegistry::of_views(
                 nodes_of(&self.workers),
-                self.later_views(),
+                views,
                 connector.transport(),
                 connector.balancer(),
             )

@@ -188,6 +188,14 @@ fn calls_a_worker_that_becomes_ready_while_the_call_waits() {
 }
 
 #[test]
+fn a_worker_that_becomes_ready_later_gets_no_call_without_a_schema() {
+    let mut cluster = TestCluster::new();
+    let _worker = cluster.start("shop-1", "starting until its schema is denied");
+
+    cluster.run(&["call", "Orders/worker"]).expect(2, &["no worker is available", "1 starting"]);
+}
+
+#[test]
 fn resumes_a_stream_on_a_worker_that_has_joined_since_its_start() {
     let mut cluster = TestCluster::new();
     let first = cluster.start("first", "clock");

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rpcnet::{Address, ServerBuilder, prelude::*};
+use rpcnet::{Address, Executed, Reason, ServerBuilder, Status, prelude::*};
 use rpcnet_cluster::{Security, prelude::*};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -192,7 +192,9 @@ async fn as_child_process() {
 
         let node = match &*kind {
             "no advertise" => node.tag("role", "shop"),
-            "starting until its schema is read" => node.starting(true).advertise(&rpc_addr),
+            "starting until its schema is read" | "starting until its schema is denied" => {
+                node.starting(true).advertise(&rpc_addr)
+            }
             "padded tag" => node.tag("role", "shop ").advertise(&rpc_addr),
             "http port" => {
                 node.tag("role", "shop").advertise(serve_bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n"))
@@ -254,10 +256,14 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
                 Ok(())
             }))
         }
-        "starting until its schema is read" => {
-            secured.serve_schema().service(desk).layer(rpcnet::layer::AuthorizeLayer::new(|request| {
+        "starting until its schema is read" | "starting until its schema is denied" => {
+            let is_denied = kind.ends_with("denied");
+            secured.serve_schema().service(desk).layer(rpcnet::layer::AuthorizeLayer::new(move |request| {
                 if request.method() == rpcnet::schema::Schema::METHOD {
                     SCHEMA_READ.notify_one();
+                    if is_denied {
+                        return Err(Status::new(Reason::PermissionDenied, Executed::No, "private"));
+                    }
                 }
                 Ok(())
             }))

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rpcnet_cluster::membership::DRAINING_TAG;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -172,7 +173,8 @@ impl TestCluster {
         let [_, gossip, rpc] = Vec::from_iter(line.split(' ').map(str::to_owned)).try_into().unwrap();
 
         self.seed.get_or_insert_with(|| gossip.clone());
-        let has_started = |member: &Value| member["state"] != "starting" || kind.starts_with("starting");
+        let has_started =
+            |member: &Value| member["tags"][DRAINING_TAG] != "starting" || kind.starts_with("starting");
         self.wait_until(&["members", "--json"], "the new node", |output| {
             let view = serde_json::from_str::<Value>(&output.stdout).unwrap_or_default();
             let mut members = view["members"].as_array().into_iter().flatten();

@@ -55,7 +55,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         .into());
     }
 
-    let route = invocation.route();
+    let route = invocation.route(true);
     warm_up(&mut invocation, &route).await?;
     output::remark([Tone::Faint.text(format_args!(
         "{} at {rate} calls/s for {} on {}",

@@ -88,7 +88,8 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         call.run_on_all(request_id).await?
     } else {
         let items = item.map(|item| input::lines_of_stdin(invocation.service.clone(), item));
-        let ending = call.run(invocation.route(), Request { items, ..invocation.request(request_id) }).await;
+        let route = invocation.route(invocation.needs_later_members());
+        let ending = call.run(route, Request { items, ..invocation.request(request_id) }).await;
         ending.unwrap_or(Ending::NotExecuted)
     };
     Ok(ExitCode::from(ending as u8))
