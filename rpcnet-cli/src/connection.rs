@@ -97,7 +97,7 @@ impl Connector {
         file.and_then(|path| token_options(path).ok()).unwrap_or_else(|| self.options.clone())
     }
 
-    /// Replaces the token of a channel with the current one. A channel to a gossip port has none, because its node can be any member.
+    /// Replaces the token of a channel with the current one. A [gossip channel](Self::gossip_channel) has none, because its node can be any member.
     pub(crate) fn renew_token(&self, channel: &Channel) -> Channel {
         match channel.default_options().get_metadata() {
             Some(_) => channel.with(self.options()),

@@ -19,7 +19,9 @@ use rpcnet::{
         text,
     },
 };
-use rpcnet_cluster::{Node, ResilientClient, Selector, WorkerRegistry, status::Member};
+use rpcnet_cluster::{
+    Node, ResilientClient, Selector, WorkerRegistry, membership::DRAINING_TAG, status::Member,
+};
 use serde::de::IgnoredAny;
 use uuid::Uuid;
 
@@ -204,7 +206,7 @@ impl Invocation {
     /// Any other call keeps its workers, which the seed could lose in a partition. Without a schema, a later worker would get the call
     /// without its route, request id and timeout.
     pub(crate) fn needs_later_members(&self) -> bool {
-        let rejects_calls = |member: &Member| matches!(member.condition(), "starting" | "draining");
+        let rejects_calls = |member: &Member| member.tags.contains_key(DRAINING_TAG);
         let must_wait = self.workers.iter().all(|worker| worker.member.as_ref().is_some_and(rejects_calls));
         self.method.as_ref().is_some_and(|method| method.resume.is_some() || must_wait)
     }
