@@ -1,6 +1,6 @@
 //! Many open orders neither flood a service that returns, nor delay other orders.
 
-use tokio::task::JoinSet;
+use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::*;
 
@@ -65,6 +65,122 @@ async fn a_worker_runs_at_most_16_orders_of_a_backlog_at_once_and_does_not_idle(
     // One batch per second would take 13 s.
     shop.assert_finished_within(5 * SECOND).await;
     assert_eq!(concurrency.lock().max, 16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_orders_succeed_beside_a_backlog_for_a_service_that_takes_20_calls_per_second() {
+    const ORDERS: u64 = 400;
+    discard_other_logs();
+
+    // During its outage, the service refuses calls at once, or has no worker for which they could wait.
+    for failure_time in [Duration::ZERO, 2 * SECOND] {
+        let (store, pool) = (TestStore::new("checkout"), Arc::new(Semaphore::new(2)));
+        let returns_at = Instant::now() + 8 * SECOND;
+
+        let checkout = local_checkout(store.clone(), move |ctx, number| {
+            let pool = Arc::clone(&pool);
+            let label = async move {
+                if Instant::now() < returns_at {
+                    sleep(failure_time).await;
+                    return provider_is_down().await;
+                }
+                let _connection = pool.acquire().await;
+                sleep(SECOND / 10).await;
+                Ok(number)
+            };
+            async move { Ok(ctx.run_step("label", |_| label).await?) }
+        });
+        let place = |number: u64| {
+            let checkout = checkout.with(CallOptions::new().timeout(5 * SECOND));
+            async move { checkout.place(Uuid::from_u128(number.into()), number).await }
+        };
+
+        for number in 1..=ORDERS {
+            tokio::spawn(place(number));
+            sleep(SECOND / 100).await;
+        }
+        tokio::time::sleep_until(returns_at).await;
+        assert_eq!(store.open_requests(), ORDERS as usize);
+
+        // The new orders leave the backlog 15 calls per second.
+        let mut new_orders = JoinSet::new();
+        for number in ORDERS + 1..=ORDERS + 200 {
+            new_orders.spawn(place(number));
+            sleep(SECOND / 5).await;
+        }
+        let failed = new_orders.join_all().await.iter().filter(|result| result.is_err()).count();
+        assert_eq!((failed, store.open_requests()), (0, 0), "{failure_time:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_starts_four_slow_orders_of_a_backlog_per_second() {
+    discard_other_logs();
+    let store = TestStore::new("checkout");
+    let checkout = local_checkout(store.clone(), |ctx, number| async move {
+        sleep(10 * SECOND).await;
+        flaky_order(ctx, number).await
+    });
+
+    for number in 1..=BACKLOG {
+        checkout.start().place(Uuid::from_u128(number.into()), number).await.unwrap();
+    }
+
+    // The second runs start within 50 s.
+    sleep(45 * SECOND).await;
+    assert!((80..=120).contains(&store.open_requests()), "{}", store.open_requests());
+    sleep(30 * SECOND).await;
+    assert_eq!(store.open_requests(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_outage_with_slow_failures_delays_another_order_by_about_two_minutes_at_most() {
+    const ORDERS: u64 = 1200;
+
+    discard_other_logs();
+    let store = TestStore::new("checkout");
+    let checkout = local_checkout(store.clone(), |ctx, number| async move {
+        if number <= ORDERS {
+            sleep(10 * SECOND).await;
+            return provider_is_down().await;
+        }
+        flaky_order(ctx, number).await
+    });
+
+    // At 4 runs per second, these would keep the last order waiting for more than 3 min.
+    for number in 1..=ORDERS {
+        checkout.start().place(Uuid::from_u128(number.into()), number).await.unwrap();
+        sleep(SECOND / 20).await;
+    }
+    sleep(15 * SECOND).await;
+    checkout.place(Uuid::from_u128(20_000), ORDERS + 1).await.unwrap_err();
+
+    sleep(2 * MINUTE).await;
+    assert_eq!(store.open_requests(), ORDERS as usize);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_orders_continue_at_once_after_a_crash() {
+    let order = |ctx: Context, _, cents| async move {
+        sleep(30 * SECOND).await;
+        Ok(ctx.run_step("label", async |_| Ok::<_, ShopError>(cents)).await?)
+    };
+    let mut shop = Shop::start().await;
+    shop.deploy(order).await;
+    shop.add_checkout(order).await;
+
+    // From the first round, both workers know that the runs are slow.
+    for first in [1000, 2000] {
+        sleep(MINUTE).await;
+        for number in first..first + 400 {
+            let checkout = CheckoutClient::new(shop.client.clone());
+            tokio::spawn(async move { checkout.start().place(Uuid::from_u128(number), 5).await });
+            sleep(SECOND / 100).await;
+        }
+    }
+
+    shop.checkouts[0].kill();
+    shop.assert_finished_within(45 * SECOND).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use std::{future::poll_fn, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::{
     arguments::json_message,
@@ -67,9 +68,10 @@ pub(super) async fn execute(
     held: HeldRequest,
     origin: Origin,
 ) -> RunEnd {
-    let record = held.claim.record;
+    let (record, started_at) = (held.claim.record, Instant::now());
     let end = run_passes(engine, route, call, held, origin).await;
 
+    engine.pace(route).handle_run_end(started_at.elapsed());
     engine.watcher.handle_change(record);
     end
 }

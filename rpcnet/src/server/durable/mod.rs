@@ -12,7 +12,7 @@
 //! | `steps/` | the steps of one run |
 //! | `earlier/` | reads the steps that earlier releases have stored |
 //! | `memory/` | the store for development and tests |
-//! | `state`, `watch`, `arguments`, `schedule`, `report` | shared state, the queries of waiting callers, stored arguments, the backoff, and texts for callers and the log |
+//! | `state`, `watch`, `arguments`, `schedule`, `pace`, `report` | shared state, the queries of waiting callers, stored arguments, the backoff, the pace of a backlog, and texts for callers and the log |
 //!
 //! The trait of the stores is [`DurableStore`](crate::idempotency::DurableStore).
 
@@ -26,6 +26,7 @@ mod held_request;
 mod memory;
 mod operator;
 mod operator_methods;
+mod pace;
 mod permissions;
 mod report;
 mod runner;

@@ -8,13 +8,14 @@ use bytes::Bytes;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 use super::{
     arguments,
     execute::{Origin, execute},
     held_request::HeldRequest,
+    pace::START_TIME_MIN,
     report, schedule,
     state::{DurableCalls, Engine},
     steps::unreadable,
@@ -39,11 +40,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of runs of one lane that this worker starts at once. After an outage, its backlog must not take down the service that has
-/// just returned.
+/// just returned. `pace.rs` has the time for which a run counts as starting.
 const STARTS_PER_LANE_MAX: usize = 16;
-
-/// The time for which a run counts as starting. So a lane starts at least 64 runs per second, and those that hang block no other one.
-const START_TIME: Duration = Duration::from_millis(250);
 
 /// The maximum number of runs of one lane. The three lanes of a method stay below the number of calls at which it counts as hanging.
 const RUNS_PER_LANE_MAX: usize = 512;
@@ -269,6 +267,13 @@ async fn resume(
         return;
     }
 
+    if !has_crashed && schedule::is_overdue(held.history) {
+        let mut next = held.unchanged_run(Duration::ZERO);
+        next.history.lane = Lane::Lasting;
+        let _ = held.end(WriteKind::Release(next)).await;
+        return;
+    }
+
     // The run keeps its start while it waits, so a full method takes no further requests from other workers.
     if confirm_admission(route, &mut request, &engine.keyed.admission).await.is_err() {
         let next = held.unchanged_run(POLL_INTERVAL);
@@ -276,11 +281,25 @@ async fn resume(
         return;
     }
 
+    // Such a request was running when its worker stopped, so it adds no load.
+    let was_interrupted = held.history.lane == Lane::Unfailed && !held.is_cancelled;
+    let start_time = || if was_interrupted { START_TIME_MIN } else { engine.pace(route).start_time() };
+
+    let started_at = Instant::now();
     let mut run = std::pin::pin!(execute(engine, route, request, held, Origin::Runner));
-    if timeout(START_TIME, &mut run).await.is_err() {
-        drop(start);
-        run.await;
+
+    // The runs that end meanwhile can extend the time.
+    loop {
+        let start_ends_at = started_at + start_time();
+        if start_ends_at <= Instant::now() {
+            break;
+        }
+        if timeout_at(start_ends_at, &mut run).await.is_ok() {
+            return;
+        }
     }
+    drop(start);
+    run.await;
 }
 
 /// Returns the next run of a request that must not run now.

@@ -42,6 +42,12 @@ pub(crate) fn after_crash(record: RecordId, history: RunHistory) -> Option<NextR
     Some(NextRun { run_in, history, stop })
 }
 
+/// Returns whether a request is still among the recent failures although its longest delay has passed. Slow runs then fill that lane, and
+/// the request must leave it without a run, so that new failures do not wait for a whole outage.
+pub(crate) fn is_overdue(history: RunHistory) -> bool {
+    history.lane == Lane::Recent && history.age > LASTING_AGE + DELAY_MAX
+}
+
 fn doubled_delay(times: u32) -> Duration {
     FIRST_DELAY.saturating_mul(2_u32.saturating_pow(times)).min(DELAY_MAX)
 }

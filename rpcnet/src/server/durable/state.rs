@@ -1,10 +1,11 @@
 //! The state that the durable methods of a server share, and the checks of their store.
 
-use std::{sync::Arc, time::Instant};
+use std::{collections::HashMap, sync::Arc, time::Instant};
 
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::{memory::DevelopmentStore, report::WarnedCalls, watch::Watcher};
+use super::{memory::DevelopmentStore, pace::Pace, report::WarnedCalls, watch::Watcher};
 use crate::{
     idempotency::{
         CacheLimits, ClaimedRequest, Demand, DurableStore, Records,
@@ -14,7 +15,7 @@ use crate::{
         bind_error::BindError,
         call::detached::DetachedCalls,
         keyed::{KeyedCalls, node::DurableHost},
-        routing::router::Router,
+        routing::{route::Route, router::Router},
     },
 };
 
@@ -36,6 +37,8 @@ pub(super) struct Engine {
     pub(super) watcher: Arc<Watcher>,
     /// Wakes the runner before its next poll.
     pub(super) runner_needed: Notify,
+    /// By the id of the method.
+    paces: Mutex<HashMap<u64, Pace>>,
 }
 
 impl Engine {
@@ -45,6 +48,10 @@ impl Engine {
 
     pub(super) fn store(&self) -> &dyn DurableStore {
         self.records().durable_store().expect("a server with a durable method has such a store")
+    }
+
+    pub(super) fn pace(&self, route: &Route) -> MappedMutexGuard<'_, Pace> {
+        MutexGuard::map(self.paces.lock(), |paces| paces.entry(route.id.to_bits()).or_default())
     }
 
     /// Claims the requests that are due. A slow query or an error shows a stall of the store, as with the claim of a call.
@@ -70,8 +77,13 @@ impl DurableCalls {
         calls_max: u32,
     ) -> Self {
         let watcher = Watcher::new(Arc::clone(&keyed.cache.records));
-        let engine =
-            Engine { keyed, watcher, warned_calls: WarnedCalls::default(), runner_needed: Notify::new() };
+        let engine = Engine {
+            keyed,
+            watcher,
+            warned_calls: WarnedCalls::default(),
+            runner_needed: Notify::new(),
+            paces: Mutex::default(),
+        };
         Self { engine: Arc::new(engine), detached, reserved_calls: calls_max as usize / 2, host }
     }
 

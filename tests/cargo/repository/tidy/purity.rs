@@ -9,6 +9,7 @@ const PURE_PATHS: &[&str] = &[
     "rpcnet/src/idempotency/handover/notes.rs",
     "rpcnet/src/idempotency/request/room_forecast.rs",
     "rpcnet/src/server/durable/earlier/journal.rs",
+    "rpcnet/src/server/durable/pace.rs",
     "rpcnet/src/server/durable/permissions.rs",
     "rpcnet/src/server/durable/schedule.rs",
     "rpcnet/src/server/durable/steps/failure.rs",
