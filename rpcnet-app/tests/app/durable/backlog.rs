@@ -160,6 +160,26 @@ async fn a_long_outage_with_slow_failures_delays_another_order_by_about_two_minu
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_old_order_of_a_lane_without_a_backlog_does_not_wait_behind_lasting_failures() {
+    discard_other_logs();
+    let store = TestStore::new("checkout");
+    let checkout = local_checkout(store.clone(), |ctx, number| async move {
+        if number <= 1000 {
+            sleep(MINUTE).await;
+            return provider_is_down().await;
+        }
+        sleep(3 * MINUTE * u32::from(!ctx.is_rerun())).await;
+        flaky_order(ctx, number).await
+    });
+
+    for number in 1..=1001 {
+        checkout.start().place(Uuid::from_u128(number.into()), number).await.unwrap();
+    }
+    sleep(3 * MINUTE + 3 * SECOND).await;
+    assert_eq!(store.open_requests(), 1000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_orders_continue_at_once_after_a_crash() {
     let order = |ctx: Context, _, cents| async move {
         sleep(30 * SECOND).await;

@@ -173,11 +173,19 @@ impl Runner {
                 let start = Start { _permit: take(&lane.starts), ended: Arc::clone(start_ended) };
                 let run_permit = take(&lane.runs);
 
+                // Without a backlog, a move would only delay the request, as after an operator's retry.
+                let leaves_lane =
+                    lane.has_backlog && !claimed.has_crashed && schedule::is_overdue(claimed.history);
+
                 let request = receive(lane.method, &claimed.request, drain_notice.clone());
                 let (engine, route, method) =
                     (Arc::clone(&calls.engine), Arc::clone(&lane.route), lane.method);
                 let running = calls.detached.start(&lane.route, request, |request| async move {
-                    resume(&engine, &route, method, request, claimed, start).await;
+                    if leaves_lane {
+                        move_to_lasting(&engine, claimed, start).await;
+                    } else {
+                        resume(&engine, &route, method, request, claimed, start).await;
+                    }
                     Err(has_no_caller())
                 });
 
@@ -249,6 +257,14 @@ fn has_no_caller() -> Status {
     report::incomplete(report::Outlook::Retried, "its run has no caller")
 }
 
+async fn move_to_lasting(engine: &Engine, claimed: ClaimedRequest, _start: Start) {
+    let held = HeldRequest::new(engine.records(), claimed);
+    let mut next = held.unchanged_run(Duration::ZERO);
+
+    next.history.lane = Lane::Lasting;
+    let _ = held.end(WriteKind::Release(next)).await;
+}
+
 /// Runs an open request once. Its end is in the store and in the log, because it has no caller.
 async fn resume(
     engine: &Engine,
@@ -267,13 +283,6 @@ async fn resume(
         return;
     }
 
-    if !has_crashed && schedule::is_overdue(held.history) {
-        let mut next = held.unchanged_run(Duration::ZERO);
-        next.history.lane = Lane::Lasting;
-        let _ = held.end(WriteKind::Release(next)).await;
-        return;
-    }
-
     // The run keeps its start while it waits, so a full method takes no further requests from other workers.
     if confirm_admission(route, &mut request, &engine.keyed.admission).await.is_err() {
         let next = held.unchanged_run(POLL_INTERVAL);
@@ -281,9 +290,9 @@ async fn resume(
         return;
     }
 
-    // Such a request was running when its worker stopped, so it adds no load.
-    let was_interrupted = held.history.lane == Lane::Unfailed && !held.is_cancelled;
-    let start_time = || if was_interrupted { START_TIME_MIN } else { engine.pace(route).start_time() };
+    // The requests of a crashed worker wait in this lane. They must continue soon, and add no load.
+    let is_urgent = held.history.lane == Lane::Unfailed;
+    let start_time = || if is_urgent { START_TIME_MIN } else { engine.pace(route).start_time() };
 
     let started_at = Instant::now();
     let mut run = std::pin::pin!(execute(engine, route, request, held, Origin::Runner));
