@@ -105,8 +105,12 @@ fn a_passed_deadline_is_a_failure_of_the_deepest_tier() {
     let shop = Shop::start("timeouts", None);
 
     let texts = ["error: currency-1 fails", "to Currency/convert, mostly with DEADLINE_EXCEEDED"];
-    shop.assert_one_cause(&["why", "Checkout"], &texts);
-    shop.assert_one_cause(&["why", "currency-1"], &[texts[1], "✗ calls"]);
+
+    // The cancel of shipping races with the deadline at currency. On a busy machine, it can win for most calls of one measurement.
+    for (name, texts) in [("Checkout", texts), ("currency-1", [texts[1], "✗ calls"])] {
+        let output = shop.cluster.wait_for(&["why", name], &texts);
+        assert_eq!(output.expect(1, &[]).stdout.matches("error: ").count(), 1);
+    }
 }
 
 #[test]
