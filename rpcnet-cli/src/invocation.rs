@@ -39,7 +39,7 @@ pub(crate) const INPUT_BYTES_MAX: u64 = 64 << 20;
 /// The number of workers that are asked for a method's schema at once. Usually the first one has it.
 const CONCURRENT_SCHEMAS_MAX: usize = 3;
 
-/// The time between two reads of the members while calls run. A drain takes longer, and so does the wait of a call for a ready worker.
+/// The time between two reads of the members while calls run. It is shorter than a drain, and than `ready_timeout`.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn arguments() -> [Arg; 8] {
@@ -203,8 +203,8 @@ impl Invocation {
 
     /// Returns whether a single call needs later members: a resumable stream, or a call that must wait for a worker.
     ///
-    /// Any other call keeps its workers, which the seed could lose in a partition. Without a schema, a later worker would get the call
-    /// without its route, request id and timeout.
+    /// Other calls keep the first list, because a partitioned seed could remove a worker that the command still reaches. So does a call
+    /// without a schema: a later worker would get it without its route, request id and timeout.
     pub(crate) fn needs_later_members(&self) -> bool {
         let rejects_calls = |member: &Member| member.tags.contains_key(DRAINING_TAG);
         let must_wait = self.workers.iter().all(|worker| worker.member.as_ref().is_some_and(rejects_calls));

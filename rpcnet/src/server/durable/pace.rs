@@ -1,6 +1,7 @@
 //! The time for which a run of a backlog counts as starting. Pure.
 //!
-//! A lane has few starts, so a service that gets slower gets fewer runs. A run gives up its start early only if it seems to hang.
+//! Suppose that shipping is busy, and each run waits 1 s for it. Each run then counts as starting until it ends, so a lane sends only 16 at
+//! once. A run that takes more than twice the median seems to hang, and makes room for the next one.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -9,7 +10,7 @@ pub(super) const START_TIME_MIN: Duration = Duration::from_millis(250);
 /// Below half of the default timeout, so that new calls have time to wait behind the runs. Slow methods still get 4 starts per second.
 const START_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The number of runs in the median. It reacts before the starts of one lane have all been replaced.
+/// The number of runs in the median. Eight slow runs raise it, which is half of the runs that a lane starts at once.
 const RUNS_KEPT: usize = 15;
 
 /// The durations of the last runs of a method on this worker, with or without a caller.

@@ -257,6 +257,7 @@ fn has_no_caller() -> Status {
     report::incomplete(report::Outlook::Retried, "its run has no caller")
 }
 
+/// Releases a request to the end of [`Lane::Lasting`] without running it.
 async fn move_to_lasting(engine: &Engine, claimed: ClaimedRequest, _start: Start) {
     let held = HeldRequest::new(engine.records(), claimed);
     let mut next = held.unchanged_run(Duration::ZERO);
@@ -290,7 +291,8 @@ async fn resume(
         return;
     }
 
-    // The requests of a crashed worker wait in this lane. They must continue soon, and add no load.
+    // The requests of a crashed worker wait in this lane, and must continue soon. Undos share it, so a slow start of theirs would
+    // delay those requests.
     let is_urgent = held.history.lane == Lane::Unfailed;
     let start_time = || if is_urgent { START_TIME_MIN } else { engine.pace(route).start_time() };
 

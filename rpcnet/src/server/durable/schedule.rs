@@ -42,8 +42,10 @@ pub(crate) fn after_crash(record: RecordId, history: RunHistory) -> Option<NextR
     Some(NextRun { run_in, history, stop })
 }
 
-/// Returns whether a request is still among the recent failures although its longest delay has passed. Slow runs then fill that lane, and
-/// the request must leave it without a run, so that new failures do not wait for a whole outage.
+/// Returns whether a request is still in [`Lane::Recent`] after its first minute and the longest delay.
+///
+/// Suppose that each run waits 10 s for a service that is down. Requests then enter that lane faster than they run. The overdue ones must
+/// leave it without a run, or an order that fails once would wait behind all of them.
 pub(crate) fn is_overdue(history: RunHistory) -> bool {
     history.lane == Lane::Recent && history.age > LASTING_AGE + DELAY_MAX
 }
