@@ -20,6 +20,12 @@ pub(super) fn start_counting_postgres() -> TestPostgres {
     postgres
 }
 
+/// Starts a worker with one connection. The first call of a function in each session reads hundreds of blocks of the catalog, and with more
+/// connections, the number of such calls would depend on the timing.
+async fn start_counted_worker(postgres: &TestPostgres) -> Worker {
+    Worker::without_runner(&format!("{}&connections=1", postgres.url())).await
+}
+
 fn reset_counts(postgres: &TestPostgres) {
     postgres.sql("SELECT pg_stat_statements_reset()");
 }
@@ -37,8 +43,15 @@ fn count_blocks(postgres: &TestPostgres, kind: &str) -> u64 {
 /// Returns the blocks of one count of the open requests and one sweep.
 async fn count_background_blocks(postgres: &TestPostgres) -> u64 {
     let statements = statements_of(COUNTS_AND_SWEEPS);
-    reset_counts(postgres);
-    wait_until(postgres, &format!("count(*) = 4 FROM {statements}")).await;
+
+    // A sweep comes at a random time, and reads each request that is overdue by then.
+    update(postgres, "UPDATE rpcnet.requests SET run_at = now() - interval '1 h' WHERE run_at IS NOT NULL");
+
+    // The first round may also plan the statements.
+    for _ in 0..2 {
+        reset_counts(postgres);
+        wait_until(postgres, &format!("count(*) = 4 FROM {statements}")).await;
+    }
 
     let blocks =
         format!("SELECT ceil(sum((shared_blks_hit + shared_blks_read)::numeric / calls)) FROM {statements}");
@@ -206,7 +219,7 @@ async fn long_test_ten_times_the_open_requests_cost_operators_and_counts_ten_tim
 
     for open in [400, 4_000] {
         let postgres = start_counting_postgres();
-        let mut worker = Worker::without_runner(&postgres.url()).await;
+        let mut worker = start_counted_worker(&postgres).await;
         worker.open_order(ID).await;
         copy_request(&postgres, ID, open - 1);
 
@@ -242,7 +255,7 @@ async fn long_test_ten_times_the_finished_requests_cost_orders_operators_and_cou
 
     for finished in [2_000, 20_000] {
         let postgres = start_counting_postgres();
-        let mut worker = Worker::without_runner(&postgres.url()).await;
+        let mut worker = start_counted_worker(&postgres).await;
         add_finished_requests(&postgres, &mut worker, finished).await;
         postgres.sql("VACUUM");
 
