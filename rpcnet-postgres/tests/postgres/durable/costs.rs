@@ -40,14 +40,14 @@ fn count_blocks(postgres: &TestPostgres, kind: &str) -> u64 {
     postgres.sql(&blocks).parse().unwrap()
 }
 
-/// Returns the blocks of one count of the open requests and one sweep.
+/// Makes all open requests overdue, and returns the blocks of one count of them and one sweep.
 async fn count_background_blocks(postgres: &TestPostgres) -> u64 {
     let statements = statements_of(COUNTS_AND_SWEEPS);
 
     // A sweep comes at a random time, and reads each request that is overdue by then.
     update(postgres, "UPDATE rpcnet.requests SET run_at = now() - interval '1 h' WHERE run_at IS NOT NULL");
 
-    // The first round may also plan the statements.
+    // Only the second round counts, because the first one may also plan the statements.
     for _ in 0..2 {
         reset_counts(postgres);
         wait_until(postgres, &format!("count(*) = 4 FROM {statements}")).await;
